@@ -26,6 +26,7 @@ from statemachine.model.records import Attempt, AttemptOutcome, Run, RunKind, Ru
 from statemachine.protocol.codec import decode_job, encode
 from statemachine.store.keys import run_id_of
 from statemachine.store.manifest import file_key
+from statemachine.store.shelves import job_key
 from statemachine.store.tables import HISTORY_KEY
 
 MINUTE_MS = 60_000
@@ -143,5 +144,6 @@ def _register(data_dir: Path, files: list[HistoryFile], job_ids: list[str], *, c
             transaction.put(file_key(file), encode(file), db=tables.history_files)
         transaction.put(HISTORY_KEY, encode(HistoryStatus(sequence=len(files))), db=tables.meta)
         for job_id in job_ids:
-            job = decode_job(transaction.get(job_id.encode(), db=tables.jobs))
-            transaction.put(job_id.encode(), encode(replace(job, created_ms=created_ms)), db=tables.jobs)
+            key = job_key(transaction, tables, job_id)
+            job = decode_job(transaction.get(key, db=tables.jobs))
+            transaction.put(key, encode(replace(job, created_ms=created_ms)), db=tables.jobs)

@@ -427,7 +427,10 @@ def check_job_stats(driver: Driver, runs: dict[str, Run]) -> None:
 
 def check_health_and_labels(driver: Driver) -> None:
     """Check the indexes and counts by health and label against a recount, and that a late job can recover."""
-    jobs = {key: decode_job(value) for key, value in driver.table("jobs").items()}
+    jobs = {without_shelf(key): decode_job(value) for key, value in driver.table("jobs").items()}
+    with driver.read_view() as view:
+        assert set(driver.table("jobs")) == {view.job_rows(job.job_id).shelved_id for job in jobs.values()}
+        assert list(view.job_index().by_id(None)) == sorted(job.job_id for job in jobs.values())
     assert {*driver.table("late_jobs"), *driver.table("last_failures")} <= set(jobs)
     timers = driver.table("alert_timers")
     for key, value in driver.table("incidents").items():

@@ -52,7 +52,7 @@ from statemachine.store.keys import (
     parse_run_id,
 )
 from statemachine.store.schedule_cursor import last_version, tick_row
-from statemachine.store.shelves import without_shelf
+from statemachine.store.shelves import stored_job, without_shelf
 from statemachine.store.tables import Tables
 
 
@@ -213,9 +213,9 @@ def jobs_to_check(
     for place, group in groupby(rows, itemgetter(0)):
         job = None
         if any(may_expire for _, may_expire in group):
-            key = without_shelf(place)
-            if (value := transaction.get(key, db=tables.jobs)) is None:
-                job = last_version(transaction, tables, key.decode())
+            job_id = without_shelf(place).decode()
+            if (value := stored_job(transaction, tables, job_id)) is None:
+                job = last_version(transaction, tables, job_id)
             elif not only_deleted:
                 job = decode_job(value)
         yield place.decode(), job

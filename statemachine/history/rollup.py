@@ -47,7 +47,6 @@ from statemachine.store.job_health import (
 from statemachine.store.keys import U64, due_ms_of, job_id_of, node_run_id, prefixes_in
 from statemachine.store.rollup_queue import backlog_of, pop_entries
 from statemachine.store.schedule_cursor import last_version
-from statemachine.store.shelves import shelved_ids
 
 _NO_STATS = JobStats()
 
@@ -58,7 +57,7 @@ def roll_up(ctx: ApplyContext, limit: int) -> None:
     for entry in pop_entries(ctx.transaction, ctx.tables, limit):
         entries[job_id_of(entry.run_id)].append(entry)
     rows, job_ids = [], sorted(entries)
-    keys = shelved_ids(ctx.transaction, ctx.tables, job_ids)
+    keys = [ctx.rows(job_id).shelved_id for job_id in job_ids]
     stored = ctx.transaction.get_all(keys, db=ctx.tables.job_stats)
     health = HealthRollup(ctx, job_ids)
     by_team: defaultdict[str, list[RollupEntry]] = defaultdict(list)

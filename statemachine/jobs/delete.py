@@ -24,6 +24,7 @@ from statemachine.store.schedule_cursor import (
     clear_next_due,
     first_unrecorded,
 )
+from statemachine.store.shelves import set_deleted
 from statemachine.successes import forget_successes
 
 
@@ -89,6 +90,7 @@ def restore_job(ctx: ApplyContext, job: Job) -> bool:
         return False
     if job.max_runs is not None:
         start_budget(ctx, job, runs_used_before_deletion(ctx.transaction, ctx.tables, job))
+    set_deleted(ctx.transaction, ctx.tables, job.job_id, is_deleted=False)
     ctx.put_job(job := msgspec.structs.replace(job, deleted_ms=None, is_completed=False))
     index_jobs(ctx, [job])
     add_calendar_refs(ctx, job)

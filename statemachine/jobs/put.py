@@ -115,7 +115,9 @@ class _NewJobs:
         ids = [create.job.job_id.encode() for create in valid]
         names = [team_name_key(create.job.team, create.job.name) for create in valid]
         tables = self._ctx.tables
-        self._suspect_ids = self._prefixes_in(tables.jobs, ids) | self._prefixes_in(tables.job_archive, ids)
+        self._suspect_ids = set()
+        for table in (tables.jobs, tables.shelves, tables.job_archive):
+            self._suspect_ids |= self._prefixes_in(table, ids)
         self._taken_names = self._prefixes_in(tables.team_names, names)
         results = map(self._create, valid, ids, names)
         replies = [error or next(results) for error in errors]

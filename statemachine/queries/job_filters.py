@@ -22,6 +22,7 @@ from statemachine.store.keys import (
     label_prefix,
     team_prefix,
 )
+from statemachine.store.shelves import live_ids_from, stored_job
 from statemachine.store.tables import TableReader
 from statemachine.store.usage import read_use
 
@@ -51,10 +52,13 @@ class JobFilters(TableReader):
         team's too, only mark progress: each item takes bounded work.
         """
         team = _bounded(team)
-        everything = (self._tables.jobs, [b""]) if team is None else (self._tables.team_jobs, [team_prefix(team)])
         ranges = list(self._ranges(team, labels, healths))
         position = (after_id or "")[:JOB_ID_LENGTH_MAX].encode() + SEPARATOR
-        unions = [_Union(self._transaction.cursor(db=table), prefixes) for table, prefixes in ranges or [everything]]
+        if not ranges and team is None:
+            yield from ((job_id.decode(), True) for job_id in live_ids_from(self._transaction, self._tables, position))
+            return
+        ranges = ranges or [(self._tables.team_jobs, [team_prefix(team or "")])]
+        unions = [_Union(self._transaction.cursor(db=table), prefixes) for table, prefixes in ranges]
         while True:
             heads = [union.first_from(position) for union in unions]
             if LANE_END in heads:
@@ -91,7 +95,7 @@ class JobFilters(TableReader):
     def _examples(self, parent: bytes, skipped_bytes: int) -> Iterator[tuple[bytes, Job]]:
         """Yield the `_groups` with their first job, whose id follows after `skipped_bytes`."""
         for prefix, rest in self._groups(parent):
-            yield prefix, decode_job(self._transaction.get(rest[skipped_bytes:], db=self._tables.jobs))
+            yield prefix, decode_job(stored_job(self._transaction, self._tables, rest[skipped_bytes:].decode()))
 
     def _groups(self, parent: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield each prefix in `label_jobs` that is one digest longer than `parent`, with the rest of its first key."""

@@ -21,6 +21,7 @@ from statemachine.store.keys import (
     pair_prefix,
     team_prefix,
 )
+from statemachine.store.shelves import live_ids_from, stored_job
 
 NameEntry = tuple[bytes, str]
 """A position in name order, and the id of the job there. Positions start with `name_key`."""
@@ -33,7 +34,8 @@ class JobIndex(JobFilters):
 
     def by_id(self, team: str | None, after_id: str | None = None) -> Iterator[str]:
         if team is None:
-            return self._ids(self._tables.jobs, b"", after_id)
+            start = (after_id or "")[:JOB_ID_LENGTH_MAX].encode() + SEPARATOR
+            return map(bytes.decode, live_ids_from(self._transaction, self._tables, start))
         return self._ids(self._tables.team_jobs, team_prefix(bounded_team(team)), after_id)
 
     def by_source(self, source: str, after_id: str | None = None) -> Iterator[str]:
@@ -72,10 +74,10 @@ class JobIndex(JobFilters):
 
     def is_live(self, team: str | None, job_id: str) -> bool:
         """Return whether the job exists and is the team's."""
-        table, prefix = (
-            (self._tables.jobs, b"") if team is None else (self._tables.team_jobs, team_prefix(bounded_team(team)))
-        )
-        return self._transaction.get(prefix + job_id.encode(), db=table) is not None
+        if team is None:
+            return stored_job(self._transaction, self._tables, job_id) is not None
+        key = team_prefix(bounded_team(team)) + job_id.encode()
+        return self._transaction.get(key, db=self._tables.team_jobs) is not None
 
     def named(self, team: str | None, name: str) -> list[str]:
         """Return the sorted ids of the jobs with exactly this name."""
@@ -100,7 +102,7 @@ class JobIndex(JobFilters):
 
     def name_entry(self, team: str | None, job_id: str) -> NameEntry | None:
         """Compute a live job's entry in `by_name(team)`, without using the index. None if it is another team's."""
-        job = decode_indexed_fields(self._transaction.get(job_id.encode(), db=self._tables.jobs))
+        job = decode_indexed_fields(stored_job(self._transaction, self._tables, job_id))
         if team not in (None, job.team):
             return None
         return name_key(job.name) + (job.team.encode() if team is None else b""), job_id

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
+from typing import NamedTuple
 
 import msgspec
 
 from statemachine.protocol.codec import decoder_of
 from statemachine.store.checksums import CHECKSUM_BYTES, Transaction
+from statemachine.store.keys import KEY_BYTES_MAX
+from statemachine.store.shelves import without_shelf
 from statemachine.store.tables import Tables
 
 SCAN_BYTES = 256 * 1024
@@ -28,14 +31,19 @@ class _Job(msgspec.Struct):
 _decode_job = decoder_of(_Job)
 
 
-def requirements_after(transaction: Transaction, tables: Tables, after_id: str) -> Iterator[tuple[str, object]]:
-    """Yield the ID of each live job that follows `after_id`, and a hashable key.
+class Requirements(NamedTuple):
+    place: str
+    """The job's key in the table."""
+    job_id: str
+    kind: Hashable
+    """Jobs of the same kind can run on the same nodes, and need the same grants."""
 
-    Jobs with equal keys can run on the same nodes, and need the same grants.
-    """
-    after = after_id.encode()
+
+def requirements_after(transaction: Transaction, tables: Tables, place: str) -> Iterator[Requirements]:
+    after = place.encode()[:KEY_BYTES_MAX]
     while pairs := transaction.scan(tables.jobs, after, SCAN_BYTES).pairs:
         for key, stored in zip(pairs[::2], pairs[1::2], strict=True):
             job = _decode_job(stored[:-CHECKSUM_BYTES])
-            yield key.decode(), (job.team, job.target.type, job.target.namespace, *job.run_on.items())
+            kind = job.team, job.target.type, job.target.namespace, *job.run_on.items()
+            yield Requirements(key.decode(), without_shelf(key).decode(), kind)
         after = pairs[-2]

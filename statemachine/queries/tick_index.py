@@ -19,6 +19,7 @@ from statemachine.store.job_health import read_error
 from statemachine.store.job_rows import JobRows, Row, unpack_row
 from statemachine.store.keys import AFTER_SEPARATOR, SEPARATOR, U64, is_backfill_id, split_due_key
 from statemachine.store.schedule_cursor import first_unrecorded
+from statemachine.store.shelves import live_ids_from
 from statemachine.store.tables import TICK_CHECK_KEY, TableReader
 
 ScannedTable = Literal[
@@ -66,6 +67,8 @@ class TickIndex(TableReader):
 
     def scan(self, table: ScannedTable, start: bytes) -> Iterator[tuple[bytes, str]]:
         """Yield each key of a table from `start` on, with the job id or run id in it."""
+        if table == "jobs":
+            return ((job_id, job_id.decode()) for job_id in live_ids_from(self._transaction, self._tables, start))
         id_in = _ID_IN.get(table, bytes.decode)
         return ((key, id_in(key)) for key, _ in self._transaction.rows(b"", start, db=getattr(self._tables, table)))
 

@@ -48,6 +48,7 @@ from statemachine.store.keys import (
     split_session_key,
 )
 from statemachine.store.schedule_cursor import next_tick, tick_row
+from statemachine.store.shelves import job_key, without_shelf
 
 
 class Defect(StrEnum):
@@ -87,7 +88,7 @@ def _session(ctx: ApplyContext, node: str) -> Session | None:
 
 def _job(ctx: ApplyContext, job_id: str) -> Job | None:
     """Return a live job. `ctx.job` would fill the leader's cache with the jobs that the scan passes."""
-    return ctx.transaction.read(job_id.encode(), ctx.tables.jobs, decode_job)
+    return ctx.transaction.read(job_key(ctx.transaction, ctx.tables, job_id), ctx.tables.jobs, decode_job)
 
 
 def find_defect(ctx: ApplyContext, table: str, key: bytes) -> Defect | None:
@@ -203,7 +204,7 @@ def _last_progress_ms(ctx: ApplyContext, job: Job) -> int:
 
 
 def _check_job(ctx: ApplyContext, key: bytes) -> Defect | None:
-    job = _job(ctx, key.decode())
+    job = _job(ctx, subject_of("jobs", key))
     due = None if job is None else next_tick_key(ctx, job)
     return None if due is None or has_row(ctx, "due", due) else Defect.MISSING
 
@@ -230,7 +231,7 @@ def subject_of(table: str, key: bytes) -> str:
         return RUN_ID_AT[table](key)
     if table == "ended_sessions":
         return split_session_key(key)[0]
-    return split_due_key(key)[2] if table == "due" else key.decode()
+    return split_due_key(key)[2] if table == "due" else without_shelf(key).decode()
 
 
 def next_tick_key(ctx: ApplyContext, job: Job) -> bytes | None:

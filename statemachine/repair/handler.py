@@ -46,7 +46,7 @@ def _repair_item(ctx: ApplyContext, item: RepairItem) -> str:
         case Defect.STRAY:
             _remove(ctx, item)
         case Defect.MISSING if item.table == "jobs":
-            _reindex_job(ctx, item.key.decode())
+            _reindex_job(ctx, subject_of(item.table, item.key))
         case _:
             _repair_run(ctx, subject_of(item.table, item.key), defect)
     ctx.count_repair(defect.value)

@@ -54,6 +54,7 @@ from statemachine.store.ready_queue import Reachability, Targets, Topology, Wait
 from statemachine.store.rollup_queue import push_entries
 from statemachine.store.run_filters import PERIOD_DIGITS, drop_empty_periods, index_runs, unindex_state
 from statemachine.store.sessions import NodeState, Workers
+from statemachine.store.shelves import job_key, set_deleted
 from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, TIMEKEEPING_KEY, Tables
 from statemachine.store.tasks import Tasks
 from statemachine.store.usage import Usage
@@ -294,12 +295,14 @@ class ApplyContext:
         """Return a job, or None if it is unknown or deleted."""
         if job_id in self._jobs:
             return self._jobs[job_id]
-        job: Job | None = self.transaction.load(job_id.encode(), self.tables.jobs, decode_job)
+        job: Job | None = self.transaction.load(
+            job_key(self.transaction, self.tables, job_id), self.tables.jobs, decode_job
+        )
         self._jobs[job_id] = job
         return job
 
     def put_job(self, job: Job) -> None:
-        self.transaction.put(job.job_id.encode(), encode(job), db=self.tables.jobs)
+        self.transaction.put(job_key(self.transaction, self.tables, job.job_id), encode(job), db=self.tables.jobs)
         self.freed.add(job.job_id)
         if job.version > 1:
             self.redefined.add(job.job_id)
@@ -314,7 +317,8 @@ class ApplyContext:
         self._jobs[job.job_id] = job
 
     def drop_job(self, job_id: str) -> None:
-        self.transaction.delete(job_id.encode(), db=self.tables.jobs)
+        self.transaction.delete(job_key(self.transaction, self.tables, job_id), db=self.tables.jobs)
+        set_deleted(self.transaction, self.tables, job_id, is_deleted=True)
         if self.groups.has_any:
             self.groups.note_job_change(job_id)
         if self.destinations.has_any:

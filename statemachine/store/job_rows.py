@@ -13,7 +13,7 @@ from struct import Struct
 from statemachine.model.records import RunKind
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import SEPARATOR, U64, RunKey
-from statemachine.store.shelves import move_rows, read_shelf
+from statemachine.store.shelves import forget_shelf, move_rows, read_shelf
 from statemachine.store.tables import Tables
 
 Row = tuple[int, str, bytes]
@@ -63,7 +63,7 @@ class JobRows:
     def forget_job(self) -> None:
         """Delete the statistics and the shelf of a job that has no rows left."""
         self._transaction.delete(self.shelved_id, db=self._tables.job_stats)
-        self._transaction.delete(self._job_id.encode(), db=self._tables.shelves)
+        forget_shelf(self._transaction, self._tables, self._job_id)
         self.shelf = None
         self.shelved_id = self._job_id.encode()
 

@@ -1,25 +1,26 @@
-"""Keep the rows of jobs that are due together next to each other, in `job_runs` and `job_stats`.
+"""Keep the rows of jobs that are due together next to each other, in `jobs`, `job_runs` and `job_stats`.
 
-A commit rewrites every page that it changes. If one job in 144 is due, and rows are in order of job ID, each run has a
-page to itself. These keys therefore start with the job's *shelf*, which names the period and the phase of its ticks:
-all jobs that run daily at 09:30 UTC are on one shelf.
+LMDB reads and writes whole pages. If one job in 144 is due, and rows are in order of job ID, each run has pages to
+itself. These keys therefore start with the job's *shelf*, which names the period and the phase of its ticks: all jobs
+that run daily at 09:30 UTC are on one shelf. Only the small table `shelves` is then read at random.
 
 A shelf decides only where rows lie. Any shelf is correct, and so is none.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import islice
-from typing import NamedTuple
+from collections.abc import Iterator
+from heapq import merge
+from itertools import groupby, islice, takewhile
+from typing import Any, NamedTuple
 
 from statemachine.model.limits import DAY_S, SHELVED_ROWS_MAX
-from statemachine.store.checksums import Transaction
+from statemachine.store.checksums import Table, Transaction
 from statemachine.store.keys import SEPARATOR
 from statemachine.store.tables import Tables
 
 _MARK = b"~"
-"""The start of a shelf. No job ID contains it."""
+"""The start of a shelf, and of a deleted job's key in `shelves`. It sorts after every job ID."""
 _SHELF_BYTES = 6
 _NO_SHELF = b""
 
@@ -47,9 +48,10 @@ def shelf_of(tick_ms: int, next_ms: int) -> bytes:
 
 
 def read_shelf(transaction: Transaction, tables: Tables, job_id: str) -> bytes | None:
-    """Return the job's shelf, or None if it has never been given one."""
-    shelf: bytes | None = transaction.get(job_id.encode(), db=tables.shelves)
-    return shelf
+    """Return the shelf of a live or deleted job, or None if it has never been given one."""
+    key = job_id.encode()
+    shelf: bytes | None = transaction.get(key, db=tables.shelves)
+    return transaction.get(_MARK + key, db=tables.shelves) if shelf is None else shelf
 
 
 def shelved_id(transaction: Transaction, tables: Tables, job_id: str) -> bytes:
@@ -57,20 +59,51 @@ def shelved_id(transaction: Transaction, tables: Tables, job_id: str) -> bytes:
     return (read_shelf(transaction, tables, job_id) or _NO_SHELF) + job_id.encode()
 
 
-def shelved_ids(transaction: Transaction, tables: Tables, job_ids: Sequence[str]) -> list[bytes]:
-    """Return the `shelved_id` of each job. For IDs in order this is faster."""
-    keys = [job_id.encode() for job_id in job_ids]
-    shelves = transaction.get_all(keys, db=tables.shelves)
-    return [(shelf or _NO_SHELF) + key for shelf, key in zip(shelves, keys, strict=True)]
+def job_key(transaction: Transaction, tables: Tables, job_id: str) -> bytes:
+    """Return a live job's key in `jobs`. This is faster than `shelved_id` for a job without a shelf."""
+    key = job_id.encode()
+    if key.startswith(_MARK):  # A user's text must not pass for a shelf and an ID.
+        return _MARK
+    shelf: bytes = transaction.get(key, _NO_SHELF, db=tables.shelves)
+    return shelf + key
+
+
+def stored_job(transaction: Transaction, tables: Tables, job_id: str) -> Any:
+    """Return the encoded record of a live job, or None."""
+    return transaction.get(job_key(transaction, tables, job_id), db=tables.jobs)
+
+
+def live_ids_from(transaction: Transaction, tables: Tables, start: bytes) -> Iterator[bytes]:
+    """Yield the IDs of the live jobs in order, from `start` on."""
+
+    def ids_in(table: Table) -> Iterator[bytes]:
+        keys = (key for key, _ in transaction.rows(b"", start, db=table))
+        return takewhile(_MARK.__gt__, keys)
+
+    return (job_id for job_id, _ in groupby(merge(ids_in(tables.jobs), ids_in(tables.shelves))))
+
+
+def set_deleted(transaction: Transaction, tables: Tables, job_id: str, *, is_deleted: bool) -> None:
+    """Keep a deleted job's shelf apart, so that a list of the live jobs does not have to pass it."""
+    live_key = job_id.encode()
+    old_key, new_key = (live_key, _MARK + live_key) if is_deleted else (_MARK + live_key, live_key)
+    if (shelf := transaction.get(old_key, db=tables.shelves)) is not None:
+        transaction.delete(old_key, db=tables.shelves)
+        transaction.put(new_key, shelf, db=tables.shelves)
+
+
+def forget_shelf(transaction: Transaction, tables: Tables, job_id: str) -> None:
+    """Remove the shelf of a deleted job that has no rows left."""
+    transaction.delete(_MARK + job_id.encode(), db=tables.shelves)
 
 
 def without_shelf(key: bytes) -> bytes:
-    """Return a key of `job_runs` or `job_stats` from its job ID on."""
+    """Return a key from its job ID on."""
     return key[_SHELF_BYTES:] if key.startswith(_MARK) else key
 
 
 def move_rows(transaction: Transaction, tables: Tables, job_id: str, old: bytes | None, new: bytes) -> bytes:
-    """Move a job's rows to another shelf, unless they are too many. Return the shelf that the job is then on."""
+    """Move a live job's rows to another shelf, unless they are too many. Return the shelf that the job is then on."""
     key = job_id.encode()
     old = old or _NO_SHELF
     rows = list(islice(transaction.rows(old + key + SEPARATOR, db=tables.job_runs), SHELVED_ROWS_MAX + 1))
@@ -80,8 +113,9 @@ def move_rows(transaction: Transaction, tables: Tables, job_id: str, old: bytes 
     for row_key, value in rows:
         transaction.delete(row_key, db=tables.job_runs)
         transaction.put(new + row_key.removeprefix(old), value, db=tables.job_runs)
-    if (stats := transaction.get(old + key, db=tables.job_stats)) is not None:
-        transaction.delete(old + key, db=tables.job_stats)
-        transaction.put(new + key, stats, db=tables.job_stats)
+    for table in (tables.jobs, tables.job_stats):
+        if (value := transaction.get(old + key, db=table)) is not None:
+            transaction.delete(old + key, db=table)
+            transaction.put(new + key, value, db=table)
     transaction.put(key, new, db=tables.shelves)
     return new

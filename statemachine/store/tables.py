@@ -76,7 +76,7 @@ class Tables:
     """The `Table` handles of one set. Each comment gives key → value."""
 
     meta: Any  # applied_index, counters, queue_depth, clock, turn, late
-    jobs: Any  # job_id → Job (live ones only)
+    jobs: Any  # shelf job_id → Job (live ones only)
     job_archive: Any  # job_id \0 version → Job: earlier versions, and the last one of a deleted job
     names: Any  # name key, team → job_id
     team_names: Any  # team \0 name key → job_id
@@ -122,7 +122,7 @@ class Tables:
     runs: Any  # run_id → Run
     runs_by_state: Any  # state \0 run_id → nothing: cancelled and skipped runs (run_filters.py)
     run_nodes: Any  # start of a run_id → checksums of the nodes that these runs have had
-    shelves: Any  # job_id → shelf (shelves.py)
+    shelves: Any  # job_id, or ~ job_id if it is deleted → shelf (shelves.py)
     job_runs: Any  # shelf job_id \0 class due_ms suffix → (job version, next tick) for ticks
     waiting: Any  # need, team \0 class release_ms run_id → nothing
     claims: Any  # node \0 incarnation run_id → token

@@ -30,12 +30,12 @@ async def find_unrunnable(reads: Reads, cursor: str | None) -> UnrunnableJobsRes
     async with reads.scan_at(await reads.read_index()) as (view, _):
         obstacles = obstacles_in(view)
         jobs = view.requirements_after(after or "")
-        async for job_id, requirements in in_turns(islice(jobs, JOBS_CHECKED_MAX)):
+        async for place, job_id, kind in in_turns(islice(jobs, JOBS_CHECKED_MAX)):
             checked += 1
-            after = job_id
-            if requirements not in reasons:
-                reasons[requirements] = _why_unrunnable(view, obstacles, stored_job(view, job_id))
-            if (reason := reasons[requirements]) is not None and view.next_run_ms(job_id) is not None:
+            after = place
+            if kind not in reasons:
+                reasons[kind] = _why_unrunnable(view, obstacles, stored_job(view, job_id))
+            if (reason := reasons[kind]) is not None and view.next_run_ms(job_id) is not None:
                 job = stored_job(view, job_id)
                 found.append(UnrunnableJobResponse(job_id=job_id, team=job.team, name=job.name, reason=reason))
         has_more = next(jobs, None) is not None

@@ -31,7 +31,8 @@ def start(driver: Driver, next_ms: int | None = None, **fields: Any) -> Cluster:
 
 def exists(cluster: Cluster) -> bool:
     cluster.wait(cluster.now_ms + 10)
-    return b"D" in cluster.driver.table("jobs")
+    with cluster.driver.read_view() as view:
+        return view.job_index().is_live(None, "D")
 
 
 def redrive(cluster: Cluster, run: Run) -> None:

@@ -23,7 +23,7 @@ def test_the_key_has_what_decides_placement(driver: Driver, fields: dict, is_ali
     driver.put("A", target=HTTP)
     driver.put("B", **fields)
     with driver.read_view() as view:
-        keys = dict(view.requirements_after(""))
+        keys = {one.job_id: one.kind for one in view.requirements_after("")}
     assert (keys["A"] == keys["B"]) is is_alike
 
 
@@ -31,7 +31,7 @@ def test_the_key_has_the_namespace(driver: Driver) -> None:
     for job_id in "AB":
         driver.put(job_id, target=KubernetesTarget(namespace=job_id.lower(), job_template={}))
     with driver.read_view() as view:
-        assert len({key for _, key in view.requirements_after("")}) == 2
+        assert len({one.kind for one in view.requirements_after("")}) == 2
 
 
 def test_the_scan_continues_after_a_job(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -39,4 +39,4 @@ def test_the_scan_continues_after_a_job(driver: Driver, monkeypatch: pytest.Monk
     for job_id in "ABC":
         driver.put(job_id)
     with driver.read_view() as view:
-        assert [job_id for job_id, _ in view.requirements_after("A")] == ["B", "C"]
+        assert [one.job_id for one in view.requirements_after("A")] == ["B", "C"]

@@ -10,7 +10,7 @@ from statemachine.model.records import AttemptOutcome
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of
 from statemachine.store.shelves import shelf_of, without_shelf
-from tests.support.statemachine.driver import NOW_MS, Driver, fire
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job
 from tests.support.statemachine.runs import finish, manual, run_now
 
 MINUTE_MS = 60_000
@@ -55,7 +55,7 @@ def test_a_job_takes_its_runs_and_statistics_to_its_shelf(owned: Driver) -> None
     owned.apply(finish(manual("A", "x"), AttemptOutcome.SUCCEEDED))
     owned.renew(renewal=1)
     fire_tick(owned, FIRST_MS, DAY_MS)
-    assert {key[:6] for table in ("job_runs", "job_stats") for key in owned.table(table)} == {shelf(owned)}
+    assert {key[:6] for table in ("jobs", "job_runs", "job_stats") for key in owned.table(table)} == {shelf(owned)}
     with owned.read_view() as view:
         assert [run.run_id for run in view.runs_of_job("A").items] == [run_id_of("A", FIRST_MS), manual("A", "x")]
         assert (view.job_stats("A").succeeded, view.next_run_ms("A")) == (1, FIRST_MS + DAY_MS)
@@ -86,4 +86,28 @@ def test_a_job_with_many_runs_stays_where_it_is(owned: Driver) -> None:
     fire_tick(owned, FIRST_MS, DAY_MS)
     assert shelf(owned) == b""
     assert all(key.startswith(b"A\0") for key in owned.table("job_runs"))
+    invariants.check(owned)
+
+
+def test_jobs_are_listed_in_order_of_id_whatever_their_shelves(owned: Driver) -> None:
+    for job_id, gap_ms in zip("ABCDE", (DAY_MS, None, 1000, HOUR_MS, None), strict=True):
+        owned.put(job_id, first_due_ms=FIRST_MS)
+        fire_tick(owned, FIRST_MS, gap_ms, job_id)
+    owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="D"))
+    with owned.read_view() as view:
+        assert [job.job_id for job in view.jobs()] == list("ABCE")
+        assert list(view.job_index().matching(None, after_id="A")) == [(job_id, True) for job_id in "BCE"]
+        assert [run.run_id for run in view.runs_of_job("D").items] == [run_id_of("D", FIRST_MS)]
+    invariants.check(owned)
+
+
+def test_the_id_of_a_shelved_job_is_taken_and_its_key_is_no_id(owned: Driver) -> None:
+    owned.put("A", first_due_ms=FIRST_MS)
+    fire_tick(owned, FIRST_MS, DAY_MS)
+    created = owned.apply(c.CreateJobs(now_ms=NOW_MS, creates=(put_job("A", name="other"),)))
+    assert [reply.code for reply in created.reply.replies] == ["version_conflict"]
+    [key] = owned.table("jobs")
+    with owned.read_view() as view:
+        assert view.job(key.decode()) is None
+    assert owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id=key.decode())).reply.code != "ok"
     invariants.check(owned)

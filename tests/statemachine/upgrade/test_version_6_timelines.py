@@ -17,12 +17,12 @@ from node.policy.resume_point import resume_point
 from node.policy.timeline import spec_of, timeline_of
 from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason, Withdrawal
 from statemachine.protocol import commands as c
-from statemachine.protocol.codec import decode_job, decode_run, encode
+from statemachine.protocol.codec import decode_run, encode
 from statemachine.runs.lifecycle import skip
 from statemachine.store.job_rows import pack_row
 from statemachine.store.keys import RunKey, archive_key, run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, tick
-from tests.support.statemachine.old_rows import clear_tables, convert_from, put_rows, set_fields
+from tests.support.statemachine.old_rows import clear_tables, convert_from, put_rows, set_fields, unshelve
 from tests.support.statemachine.timeline import Timeline
 
 EVERY_10_S = {"expressions": ("@every 10s",)}
@@ -36,11 +36,13 @@ NOWHERE = {"zone": "none"}
 
 
 def job_of(driver: Driver) -> Job:
-    return decode_job(driver.table("jobs")[b"A"])
+    with driver.read_view() as view:
+        return view.job("A")
 
 
 def store_as_version_6(driver: Driver, old_fields: dict[str, Any], **fields: Any) -> None:
     """Change job A, and give it fields that a job no longer has."""
+    unshelve(driver)
     stored = encode(replace(job_of(driver), **fields))
     value = msgspec.msgpack.decode(stored[1:]) | old_fields
     put_rows(driver, "jobs", {b"A": stored[:1] + msgspec.msgpack.encode(value)})

@@ -11,6 +11,7 @@ from statemachine.machine import Machine
 from statemachine.model.records import Run, WaitsFor
 from statemachine.protocol.codec import decode_run, encode
 from statemachine.reader import StateReader
+from statemachine.store.shelves import without_shelf
 from statemachine.store.tables import VERSIONS_KEY
 from statemachine.upgrade.convert import convert
 from tests.support.statemachine.driver import Driver
@@ -48,8 +49,18 @@ def with_old_flags(run: Run) -> Run:
     return replace(run, waits_for=run.parked, turn=turn, destination_wait=wait, reason=reason)
 
 
+def unshelve(driver: Driver) -> None:
+    """Give all rows the keys that they had before there were shelves."""
+    for name in ("jobs", "job_runs", "job_stats"):
+        rows = {without_shelf(key): value for key, value in driver.table(name).items()}
+        clear_tables(driver, name)
+        put_rows(driver, name, rows)
+    clear_tables(driver, "shelves")
+
+
 def convert_from(driver: Driver, *versions: int) -> None:
     """Convert the state as that of a cluster that has had these versions, and verify its checksums."""
+    unshelve(driver)
     runs = driver.table("runs").items()
     put_rows(driver, "runs", {key: encode(with_old_flags(decode_run(value))) for key, value in runs})
     put_rows(driver, "meta", {VERSIONS_KEY: encode([(version, 0) for version in versions])})
