@@ -164,6 +164,7 @@ class Runtime(NodePart):
             ticker=Ticker(config, plans, monotonic=clock.monotonic, on_deferred=metrics.count_deferred_tick),
             backfills=BackfillSteps(node=config.node, monotonic=clock.monotonic),
             session=lambda: self.runner.session,
+            is_sending=lambda: self.runner.is_in_burst,
         )
         self._leader = LeaderLoop(context, self.heartbeats.lagging, skews.awaits_leader)
         self._timekeeper = TimekeeperLoop(context, skews=skews, probe=self.probe)

@@ -176,6 +176,11 @@ class Runner:
         """The current session's incarnation, or None."""
         return self._keeper.incarnation
 
+    @property
+    def is_in_burst(self) -> bool:
+        """True while many due attempts are being started."""
+        return self._in_burst
+
     def may_start(self) -> bool:
         """Return whether the lease allows an attempt to start now."""
         return self._keeper.may_start(self._clock.boottime())

@@ -96,10 +96,15 @@ class TickQueue(DueQueue[DueTick]):
         if len(self._in_order) > 2 * len(self._queued) + SCAN_ROWS_MAX:
             self._in_order = sorted((one.due_ms, one.job_id, one) for one in self._queued)
 
-    def take(self, urgent_until_ms: int) -> DueTick:
-        """Remove the earliest tick, unless it is due by `urgent_until_ms`. In that case, `pop` one."""
+    def earliest(self) -> DueTick:
+        """Return the first tick in order. The queue must not be empty."""
         while (tick := self._in_order[0][2]) not in self._queued:
             heapq.heappop(self._in_order)
+        return tick
+
+    def take(self, urgent_until_ms: int) -> DueTick:
+        """Remove the earliest tick, unless it is due by `urgent_until_ms`. In that case, `pop` one."""
+        tick = self.earliest()
         if tick.due_ms <= urgent_until_ms:
             return self.pop()
         heapq.heappop(self._in_order)
