@@ -42,11 +42,11 @@ class Operators:
             await asyncio.sleep(DASHBOARD_EVERY_S)
 
     async def run_commands(self, ticks_s: range) -> None:
-        """Run each of COMMANDS after each burst. `doctor` exits with 1 for its findings, such as a killed node."""
+        """Run each of COMMANDS after each burst. `doctor` has exit codes for findings, such as a killed node."""
         for tick_s in ticks_s:
             await self._env.sleep_until(tick_s + COMMANDS_AFTER_TICK_S)
             for command in COMMANDS:
-                exit_codes = (0, 1) if command == ("doctor",) else (0,)
+                exit_codes = (0, 1, 4) if command == ("doctor",) else (0,)
                 output, took_s = await run_command(self._env, self._cluster, *command, exit_codes=exit_codes)
                 self._durations_s[f"slowest {' '.join(command)} (s)"].append(took_s)
                 if command == ("status",) and output["forecast"] is None:
