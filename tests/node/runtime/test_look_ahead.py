@@ -14,9 +14,10 @@ from node.base.clock import rfc3339
 from node.base.config import COVER_MS
 from node.scheduling import look_ahead, ticker
 from statemachine.model.job_spec import JobRequest
-from statemachine.model.records import BUCKETS, Run, RunState
+from statemachine.model.records import Run, RunState
 from statemachine.model.targets import HttpTarget
-from statemachine.queries import read_view
+from statemachine.queries import due_index
+from statemachine.store import due_keys
 from tests.support.marks import long_cases
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
 
@@ -32,7 +33,8 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MemoryC
     """A cluster with one tick in a Fire, for which ten ticks are a burst."""
     monkeypatch.setattr(ticker, "FIRE_RECORDS_MAX", 1)
     monkeypatch.setattr(look_ahead, "BURST_TICKS_MIN", 10)
-    monkeypatch.setattr(read_view, "SAMPLED_BUCKETS", BUCKETS)
+    for module in (due_keys, due_index):  # Every tick is then in the sample.
+        monkeypatch.setattr(module, "STRIPE_WEIGHT", due_keys.SAMPLE_STRIPES)
     monkeypatch.setattr(look_ahead, "ASSUMED_TICKS_PER_S", 20)
     with closing(MemoryCluster(tmp_path)) as started:
         started.run(2)

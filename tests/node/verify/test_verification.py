@@ -31,6 +31,7 @@ from statemachine.queries.read_view import ReadView
 from statemachine.store.expired_ticks import UNTRACKED
 from statemachine.store.job_rows import JobRows
 from statemachine.store.keys import parse_run_id, run_id_of
+from statemachine.store.shelves import job_key
 from tests.support.node.explanations import SlowTarget
 
 pytestmark = pytest.mark.slow
@@ -514,7 +515,7 @@ def test_jobs_from_the_untracked_time(tmp_path: Path, monkeypatch: pytest.Monkey
         with cluster.read_view() as view:
             stopped = replace(view.job(limited), stopped_ms=None)
         with cluster.machine.begin(write=True) as state:  # The rows of a converted state.
-            state.put(limited.encode(), encode(stopped), db=state.tables.jobs)
+            state.put(job_key(state, state.tables, limited), encode(stopped), db=state.tables.jobs)
             state.put(UNTRACKED.encode(), encode([(0, EPOCH_MS + 21_000)]), db=state.tables.expired_ticks)
         cluster.until(41)
         cluster.send("PATCH", f"jobs/{limited}", {"max_runs": 3})
