@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
@@ -19,6 +20,8 @@ REUSE_FACTOR = 50
 REUSE_MINUTES_MAX = 10
 SLOW_MS = 200
 """If a forecast took this long, a request gets the previous one instead of waiting for the refresh."""
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -69,7 +72,7 @@ class Forecasts(BaseService):
             return latest
         if entry.refresh is None or entry.refresh.done():
             entry.refresh = self._tasks.spawn(self._compute(entry, team, index))
-            entry.refresh.add_done_callback(_ignore_failure)
+            entry.refresh.add_done_callback(_log_failure)
         if latest is not None and latest.is_usable(now_ms):
             return latest
         return await asyncio.shield(entry.refresh)  # If the client gives up, its next request has the result.
@@ -86,7 +89,7 @@ def _next_minute_ms(now_ms: int) -> int:
     return now_ms - now_ms % FORECAST_STEP_MS + FORECAST_STEP_MS
 
 
-def _ignore_failure(refresh: asyncio.Task[_Computed]) -> None:
-    """A failure that lasts reaches the first request that has to wait."""
-    if not refresh.cancelled():
-        refresh.exception()
+def _log_failure(refresh: asyncio.Task[_Computed]) -> None:
+    """No request may be waiting for this refresh. A failure that lasts reaches the first one that is."""
+    if not refresh.cancelled() and (error := refresh.exception()) is not None:
+        logger.info("failed to compute the forecast: %r", error)
