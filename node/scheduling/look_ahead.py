@@ -1,7 +1,7 @@
 """The look-ahead: how long before their due time ticks become runs.
 
 Every tick passes through the single Raft log. An ordinary tick is fired 5 s ahead. A *burst*, a second with many ticks,
-is opened twice as much earlier as it takes this cluster to fire it, and whatever follows too closely to wait for it.
+is opened earlier, by twice the time that this cluster needs to fire it and the ticks that follow closely.
 """
 
 from __future__ import annotations

@@ -49,7 +49,7 @@ STEP_S = 0.02
 """Computation after which a step ends."""
 FIRES_MAX = 3
 """Full Fires in flight, unless the load allows fewer. A renewal may wait for those of all nodes: 0.15 s of CPU."""
-URGENT_MS = 2_500
+TURNS_WITHIN_MS = 2_500
 """Time before the earliest queued tick from which teams take turns: half of the default look-ahead."""
 YIELD_MAX_MS = 10_000
 """Time for which a later burst waits while this node starts a due one. One team could keep the node busy for ever."""
@@ -205,7 +205,8 @@ class Ticker:
         releasing = owned if self.has_quorum else {}
         releases, wake_ms = self._releases.step(now_ms, view, releasing, self._catching_up, self.load)
         is_reading = not self._read_all or (self._is_reading_burst and not self._is_yielding)
-        more = bool(firing) and (is_reading or (self._has_tick_to_fire() and self._may_fire()))
+        can_fire = self._has_tick_to_fire() and self._may_fire()
+        more = bool(firing) and (is_reading or can_fire)
         return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more)
 
     def _has_tick_to_fire(self) -> bool:
@@ -380,7 +381,7 @@ class Ticker:
             started_s = self._monotonic()
             if started_s >= deadline_s:
                 break
-            tick = self._queue.take(now_ms + URGENT_MS)
+            tick = self._queue.take(now_ms + TURNS_WITHIN_MS)
             if (
                 tick.bucket not in owned
                 or not self._look_ahead.covers(tick.due_ms)

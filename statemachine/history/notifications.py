@@ -38,7 +38,7 @@ from statemachine.protocol.commands import PlainReply, ReportNotification
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import outbox_key
-from statemachine.store.shelves import stored_job
+from statemachine.store.shelves import encoded_job
 from statemachine.store.tables import OUTBOX_KEY, Tables
 from statemachine.store.usage import add_to_count, count_of
 
@@ -187,7 +187,7 @@ def _is_failing(ctx: ApplyContext, notification: Notification) -> bool:
 def _record_result(ctx: ApplyContext, notification: Notification, error: str | None, retry_ms: int | None) -> None:
     """Store a failure where the job's owner can see it, or remove the destination's failure after a success."""
     job_id, destination = notification.job_id, notification.destination
-    if stored_job(ctx.transaction, ctx.tables, job_id) is None:
+    if encoded_job(ctx.transaction, ctx.tables, job_id) is None:
         return
     failures = [item for item in read_failures(ctx.transaction, ctx.tables, job_id) if item.destination != destination]
     if error is not None:

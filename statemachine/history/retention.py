@@ -52,7 +52,7 @@ from statemachine.store.keys import (
     parse_run_id,
 )
 from statemachine.store.schedule_cursor import last_version, tick_row
-from statemachine.store.shelves import stored_job, without_shelf
+from statemachine.store.shelves import encoded_job, without_shelf
 from statemachine.store.tables import Tables
 
 
@@ -214,7 +214,7 @@ def jobs_to_check(
         job = None
         if any(may_expire for _, may_expire in group):
             job_id = without_shelf(place).decode()
-            if (value := stored_job(transaction, tables, job_id)) is None:
+            if (value := encoded_job(transaction, tables, job_id)) is None:
                 job = last_version(transaction, tables, job_id)
             elif not only_deleted:
                 job = decode_job(value)
@@ -231,10 +231,13 @@ def _jobs_in(transaction: Transaction, tables: Tables, table: Any, after: str) -
     found = cursor.set_range(after.encode() + AFTER_SEPARATOR)
     while found:
         key, value = cursor.item()
-        place, found = key.partition(SEPARATOR)[0], cursor.next()
+        place = key.partition(SEPARATOR)[0]
+        found = cursor.next()
         if has_more := cursor.key().startswith(place + SEPARATOR):
             found = cursor.set_range(place + AFTER_SEPARATOR)
-        yield place, has_more or table is not tables.job_runs or not value or unpack_row(value)[0] == 0
+        is_tick_row = table is tables.job_runs and bool(value)
+        stores_next_tick = is_tick_row and unpack_row(value)[0] != 0
+        yield place, has_more or not stores_next_tick
 
 
 # Checks shared by the scan and apply

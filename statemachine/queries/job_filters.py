@@ -22,7 +22,7 @@ from statemachine.store.keys import (
     label_prefix,
     team_prefix,
 )
-from statemachine.store.shelves import live_ids_from, stored_job
+from statemachine.store.shelves import encoded_job, live_ids_from
 from statemachine.store.tables import TableReader
 from statemachine.store.usage import read_use
 
@@ -95,7 +95,7 @@ class JobFilters(TableReader):
     def _examples(self, parent: bytes, skipped_bytes: int) -> Iterator[tuple[bytes, Job]]:
         """Yield the `_groups` with their first job, whose id follows after `skipped_bytes`."""
         for prefix, rest in self._groups(parent):
-            yield prefix, decode_job(stored_job(self._transaction, self._tables, rest[skipped_bytes:].decode()))
+            yield prefix, decode_job(encoded_job(self._transaction, self._tables, rest[skipped_bytes:].decode()))
 
     def _groups(self, parent: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield each prefix in `label_jobs` that is one digest longer than `parent`, with the rest of its first key."""

@@ -21,7 +21,7 @@ from statemachine.store.keys import (
     pair_prefix,
     team_prefix,
 )
-from statemachine.store.shelves import live_ids_from, stored_job
+from statemachine.store.shelves import encoded_job, live_ids_from
 
 NameEntry = tuple[bytes, str]
 """A position in name order, and the id of the job there. Positions start with `name_key`."""
@@ -75,7 +75,7 @@ class JobIndex(JobFilters):
     def is_live(self, team: str | None, job_id: str) -> bool:
         """Return whether the job exists and is the team's."""
         if team is None:
-            return stored_job(self._transaction, self._tables, job_id) is not None
+            return encoded_job(self._transaction, self._tables, job_id) is not None
         key = team_prefix(bounded_team(team)) + job_id.encode()
         return self._transaction.get(key, db=self._tables.team_jobs) is not None
 
@@ -102,7 +102,7 @@ class JobIndex(JobFilters):
 
     def name_entry(self, team: str | None, job_id: str) -> NameEntry | None:
         """Compute a live job's entry in `by_name(team)`, without using the index. None if it is another team's."""
-        job = decode_indexed_fields(stored_job(self._transaction, self._tables, job_id))
+        job = decode_indexed_fields(encoded_job(self._transaction, self._tables, job_id))
         if team not in (None, job.team):
             return None
         return name_key(job.name) + (job.team.encode() if team is None else b""), job_id

@@ -160,7 +160,7 @@ from statemachine.store.schedule_cursor import (
     upcoming_ms,
 )
 from statemachine.store.sessions import decode_worker, read_pools, read_worker
-from statemachine.store.shelves import stored_job
+from statemachine.store.shelves import encoded_job
 from statemachine.store.tables import TableReader, read_applied_index
 from statemachine.store.usage import TeamUse, count_of, read_use
 from statemachine.store.version_history import read_version
@@ -208,7 +208,7 @@ class ReadView(TableReader):
         """Return a job. A deleted job is returned in its last version, with `deleted_ms` set."""
         if not 1 <= len(job_id) <= JOB_ID_LENGTH_MAX:
             return None
-        value = stored_job(self._transaction, self._tables, job_id)
+        value = encoded_job(self._transaction, self._tables, job_id)
         if value is not None:
             return decode_job(value)
         return last_version(self._transaction, self._tables, job_id)
@@ -226,7 +226,7 @@ class ReadView(TableReader):
         index = self.job_index()
         for job_id in index.by_id(team, after_id) if name is None else index.named(team, name):
             if job_id > (after_id or ""):
-                yield decode_job(stored_job(self._transaction, self._tables, job_id))
+                yield decode_job(encoded_job(self._transaction, self._tables, job_id))
 
     def requirements_after(self, place: str) -> Iterator[Requirements]:
         """Yield what each live job needs, in the order of the table, starting after a place in it."""
@@ -242,7 +242,7 @@ class ReadView(TableReader):
         """Yield the live quarantined jobs in order of id, starting after `after_id`."""
         start = (after_id or "")[:JOB_ID_LENGTH_MAX].encode() + SEPARATOR
         for key, _ in self._transaction.rows(b"", start, db=self._tables.quarantine):
-            value = stored_job(self._transaction, self._tables, key.decode())
+            value = encoded_job(self._transaction, self._tables, key.decode())
             if value is not None:
                 yield decode_job(value)
 

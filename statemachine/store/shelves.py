@@ -68,7 +68,7 @@ def job_key(transaction: Transaction, tables: Tables, job_id: str) -> bytes:
     return shelf + key
 
 
-def stored_job(transaction: Transaction, tables: Tables, job_id: str) -> Any:
+def encoded_job(transaction: Transaction, tables: Tables, job_id: str) -> Any:
     """Return the encoded record of a live job, or None."""
     return transaction.get(job_key(transaction, tables, job_id), db=tables.jobs)
 
