@@ -203,8 +203,7 @@ class Reconciliation:
                 continue
             if entry.last_ms < self._first_ms:
                 continue
-            # An edit to a one-off job leaves that job's time out, even if another edit withdraws it.
-            optional = {one.run_at_ms for one in self._timeline.versions if one.version > entry.job_version}
+            optional = self._spared_run_ats(entry)
             free, inner = 1 + period.ticks.count_between(entry.due_ms, entry.last_ms), []
             for due_ms in self._between(entry.due_ms + 1, entry.last_ms):
                 if period.has_tick(due_ms):
@@ -220,6 +219,16 @@ class Reconciliation:
                 cover = Cover(entry.due_ms, entry.last_ms, "unaccounted", "wrong_count")
                 self._add(cover, free - entry.count, is_due=False)
             yield None
+
+    def _spared_run_ats(self, entry: TickEntry) -> set[int | None]:
+        """Return the times of the one-off job that a range may leave out, although they have no record of their own.
+
+        An edit leaves the new time out, even if another edit withdraws it. A resume leaves out the job's present time,
+        which may still wait for its jitter or for `max_runs`.
+        """
+        is_resume = entry.reason == SkipReason.PAUSED
+        from_version = entry.job_version if is_resume else entry.job_version + 1
+        return {one.run_at_ms for one in self._timeline.versions if one.version >= from_version}
 
     def _may_have_expired(self, entry: TickEntry) -> bool:
         """Return whether retention may have deleted a record within a range."""

@@ -37,10 +37,10 @@ def is_skip_from(ticks: FireSkip, first_ms: int | None, until_ms: int) -> bool:
 def revisits_skipped_range(ctx: ApplyContext, job: Job, first_ms: int | None) -> bool:
     """Return whether scheduling from `first_ms` would revisit a skipped range and count its ticks twice.
 
-    Return False if `first_ms` is already the job's next tick: a job changed to one-off may be due within a range that
-    its old schedule skipped.
+    Return False if `first_ms` is already the job's next tick, or the one at which `max_runs` has stopped it: a job
+    changed to one-off may be due within a range that its old schedule skipped.
     """
-    if first_ms is None or first_ms == first_unrecorded(ctx.transaction, ctx.tables, job):
+    if first_ms is None or first_ms in (job.stopped_ms, first_unrecorded(ctx.transaction, ctx.tables, job)):
         return False
     return skipped_until(ctx.transaction, ctx.tables, ctx.run, job.job_id, first_ms) is not None
 

@@ -35,6 +35,11 @@ async def sleep_until(site: Site, at_ms: int) -> None:
     await sleep((at_ms - site.now_ms()) / 1000)
 
 
+async def assert_verified(site: Site, job: str) -> None:
+    receipt = await site.send("GET", f"/v1/verification?job_id={job.rpartition('/')[2]}")
+    assert not receipt["unaccounted"]
+
+
 @pytest.mark.parametrize("is_paused", [False, True])
 @pytest.mark.parametrize("change", ["schedule", "faster", "run_at", "ends_at", "calendar", "max_runs"])
 def test_due_ticks_run_after_an_edit_and_no_earlier_tick_is_added(tmp_path: Path, change: str, is_paused: bool) -> None:
@@ -142,10 +147,34 @@ def test_a_resume_runs_only_the_run_at_that_lies_among_paused_ticks(
         await site.send("PATCH", job, one_off | jitter(job, offset_s))
         await sleep(1)
         await site.send("POST", f"{job}:resume")
-        await sleep(35)
+        await sleep(1)
+        await assert_verified(site, job)
+        await sleep(34)
         assert [call.due_ms - first_ms for call in site.calls(job)] == [run_at_ms]
         runs = (await site.send("GET", f"{job}/runs"))["items"]
         assert sum(run.get("count", 1) for run in runs) == len({0, 2000, 4000, run_at_ms})
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("then", ["edit", "resume"])
+def test_a_job_can_be_changed_while_max_runs_holds_a_run_at_among_paused_ticks(tmp_path: Path, then: str) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, 2, 0, max_runs=1, overlap_policy="queue_all", run_on={"host": "missing"})
+        await sleep_until(site, first_ms + 1000)
+        await site.send("POST", f"{job}:pause")
+        await sleep_until(site, first_ms + 9000)
+        await site.send("PATCH", job, {"schedule": None, "starts_at": None, "run_at": rfc3339(first_ms + 5000)})
+        await site.send("POST", f"{job}:resume")
+        await sleep(2)
+        await assert_verified(site, job)
+
+        if then == "resume":
+            await site.send("POST", f"{job}:pause")
+            await site.send("POST", f"{job}:resume")
+        await site.send("PATCH", job, {"run_on": None, "max_runs": 2})
+        await sleep(5)
+        assert [call.due_ms - first_ms for call in site.calls(job)] == [0, 5000]
 
     play(tmp_path, scenario)
 
