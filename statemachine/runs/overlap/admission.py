@@ -94,10 +94,20 @@ def _admit_tick(ctx: ApplyContext, job: Job, tick: Run) -> None:
 
 def _clear_stale_blockers(ctx: ApplyContext, job: Job, scope: str) -> None:
     """End the oldest active runs if they are missed or give way, and let the parked runs move up."""
-    waiting = [run for run in _oldest_active_runs(ctx, scope) if run.state is RunState.QUEUED]
-    ended = [end_if_stale(ctx, job, ctx.listed_run(run.run_id)) for run in waiting if run.job_version == job.version]
-    if any(ended):
+    waiting = [run.run_id for run in _oldest_active_runs(ctx, scope) if run.state is RunState.QUEUED]
+    has_left = [_leaves_if_stale(ctx, job, ctx.listed_run(run_id)) for run_id in waiting]
+    if any(has_left):
         promote(ctx, scope)
+
+
+def _leaves_if_stale(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Judge a waiting run by its job's current definition. Return whether it has left its place.
+
+    A run adopts an edit only when it is visited. Until then, it would block a tick to which it has to give way.
+    """
+    if is_superseded(ctx, run) and not supersede(ctx, run):
+        return True
+    return end_if_stale(ctx, job, ctx.listed_run(run.run_id))
 
 
 def _oldest_active_runs(ctx: ApplyContext, scope: str) -> list[Run]:

@@ -15,6 +15,7 @@ from statemachine.model.records import OVERDUE, AttemptOutcome, RunState, Team
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.runs import scopes
+from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import Driver, fire, put_job, skipped, tick
 from tests.support.statemachine.tasks import task
 from tests.support.statemachine.ticking import GRACE_S, Cluster, ms, one_by_one, second_of
@@ -289,6 +290,20 @@ def test_another_edit_does_not_extend_the_grace(driver: Driver) -> None:
     cluster.edit(priority=9, first_due_ms=ms(8))
     cluster.wait(2)
     assert clear(cluster, "node down") == [[8]]
+
+
+@every_obstacle
+@pytest.mark.parametrize("overlap", ["skip", "queue_one"])
+def test_a_run_gives_way_before_it_has_adopted_an_edit(driver: Driver, name: str, overlap: str) -> None:
+    cluster = obstructed(driver, name, every_s=4, overlap_policy=overlap)
+    cluster.wait(7)
+    times = {"now_ms": ms(8), "updated_ms": ms(8), "first_due_ms": ms(8)}
+    edit = put_job(version=2, **cluster.fields | times | {"timeout_s": 77})
+    release = c.Release(now_ms=ms(8), run_id=run_id_of("A", ms(8)), token=0)
+    driver.apply(edit, fire(tick(ms(8), version=2), now_ms=ms(8)), release)
+    cluster.wait(1, fires=False)
+    assert clear(cluster, name) == [[8]]
+    assert cluster.skipped() == {4: OVERDUE}
 
 
 def test_a_tick_that_was_fired_ahead_follows_a_new_overlap_policy(driver: Driver) -> None:
