@@ -106,13 +106,18 @@ def _is_overdue(notify: Notify, run: Run) -> bool:
 
 
 def _is_late(notify: Notify, run: Run, attempt: Attempt) -> bool:
-    """Return whether the attempt was the first to start, and started late. A lost attempt's start may be unknown."""
+    """Return whether the attempt was the first to start, and started late."""
     earlier = [other for other in run.attempts if other.attempt < attempt.attempt]
-    is_first = all(attempt.outcome is AttemptOutcome.LOST and attempt.started_ms is None for attempt in earlier)
+    is_first = not any(map(_has_started, earlier)) and not (earlier and run.is_redriven)
     has_waited = any(wait.cause == "destination_unavailable" for wait in run.waits)  # Its job was failing instead.
-    if not is_first or has_waited or attempt.outcome is AttemptOutcome.LOST or attempt.started_ms is None:
+    if not is_first or has_waited or not _has_started(attempt) or attempt.outcome is AttemptOutcome.LOST:
         return False
-    return attempt.started_ms - run.release_ms >= notify.late_s * 1000
+    return (attempt.started_ms or 0) - run.release_ms >= notify.late_s * 1000
+
+
+def _has_started(attempt: Attempt) -> bool:
+    """An attempt that could not reach its target is no start, and a lost attempt's start may be unknown."""
+    return attempt.started_ms is not None and attempt.outcome is not AttemptOutcome.UNREACHABLE
 
 
 def _is_long_ago(history: History, at_ms: int) -> bool:

@@ -297,6 +297,13 @@ def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
 
 
+@pytest.mark.parametrize(("unreachable_s", "started_s", "is_late"), [(1.5, 0.5, False), (0.5, 1.5, True)])
+def test_an_attempt_that_cannot_reach_its_target_is_no_start(unreachable_s, started_s, is_late) -> None:
+    """The second attempt may seem the earlier one, because another node's clock has timed it."""
+    attempts = attempt(1, AttemptOutcome.UNREACHABLE, late_s=unreachable_s), attempt(2, SUCCEEDED, late_s=started_s)
+    assert bool(list(every_notification_arrives(history(ended(RunState.SUCCEEDED, *attempts))))) == is_late
+
+
 def unavailable(claimed_s: float) -> History:
     """Return a history in which an unavailable destination is notified at 5 s."""
     truth = [claimed(2, at_s=claimed_s), replace(finished(2), outcome="failed", is_unsent=True)]
