@@ -138,7 +138,7 @@ class _Ending:
         """Return whether the attempt counts against `max_retries`. attempts.py checks asynchronous results."""
         call, end, report = attempt.call, attempt.call_end, attempt.report
         if report is None:  # A fault can lose the report of a timeout, which the cluster then finds for itself.
-            return end is not None and end.outcome == "timed_out"
+            return (end is not None and end.outcome == "timed_out") or self._is_silent_task(attempt)
         if getattr(report, "outcome", None) == "lost":
             return False
         if isinstance(report, Finished) and report.outcome == "timed_out" and self._was_suspended(attempt):
@@ -148,6 +148,11 @@ class _Ending:
         if end is None or end.outcome == "succeeded" or (end.is_rate_limit and self._may_repeat()):
             return False
         return end.outcome != "killed" or end.at_s - call.at_s >= self._job.timeout_s - OBSERVATION_LAG_S
+
+    def _is_silent_task(self, attempt: Attempt) -> bool:
+        """The cluster cannot tell a task whose worker is gone from a slow one, if its timeout precedes its lease."""
+        has_timed_out = attempt.freed_s - attempt.claim.at_s >= self._job.timeout_s
+        return attempt.claim.is_pulled and has_timed_out and self._may_be_lost(attempt)
 
     def _was_suspended(self, attempt: Attempt) -> bool:
         """A real process that is suspended can time out although its target responded in time."""

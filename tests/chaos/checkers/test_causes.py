@@ -9,6 +9,7 @@ import pytest
 
 from chaos.checkers.causes import dead_runs_have_a_cause as checker
 from chaos.history.events import History, Redriven
+from statemachine.model.targets import TaskTarget
 from tests.support.chaos.cases import InvalidCase
 from tests.support.chaos.edges import Edge
 from tests.support.chaos.timelines import Timeline
@@ -60,7 +61,16 @@ def unreported(outcome: str) -> Timeline:
     return timeline.becomes("dead", 30, "timed_out")
 
 
+def lost_task(timeout_s: float) -> Timeline:
+    """Return a timeline in which a task's worker is killed, and the run times out 20 s after its start."""
+    target = TaskTarget(application="shop", task="remind")
+    timeline = Timeline(target=target, max_retries=0, timeout_s=timeout_s).due(10).claim(10).call(10, 15, "lost")
+    timeline._truth.pop()
+    return timeline.becomes("dead", 30, "timed_out")
+
+
 WITHOUT_CAUSE = {
+    "lost task timed out early": lost_task(21.0),
     "unreported success": unreported("succeeded"),
     "dead without an attempt": dead(""),
     "timed out without an attempt": dead("", "timed_out", run_timeout_s=9.0),
@@ -84,6 +94,7 @@ WITHOUT_CAUSE = {
     "lost before its start": dead("lost", "lost", **ONCE).fault("kill", 5, 30),
 }
 WITH_CAUSE = {
+    "lost task reached its timeout": lost_task(19.0),
     "unreported timeout": unreported("timed_out"),
     "could not connect by its deadline": dead("unsent", "unavailable", start_deadline_s=6.0).fault(
         "no-egress n1", 5, 90
