@@ -44,8 +44,8 @@ class Timekeeper:
         self._skews = skews
         self._hold_ms = round(hold_s * 1000)
         self._waiting_since_s: float | None = None
-        self._disputed_ms: list[int] = []
-        """Offsets of the wall clocks that were ahead of the estimate after an outage, until a majority agrees."""
+        self._disputed_ms: tuple[int, ...] | None = None
+        """This leader's `Timekeeping.disputed_ms`, which may not be committed yet. None until it has taken over."""
 
     @property
     def is_waiting(self) -> bool:
@@ -55,7 +55,7 @@ class Timekeeper:
     def step_down(self) -> None:
         self._skews.leads = False
         self._waiting_since_s = None
-        self._disputed_ms = []
+        self._disputed_ms = None
 
     def step(
         self, now_s: float, view: ReadView, members: Collection[str], disconnected: Collection[str] = ()
@@ -75,11 +75,14 @@ class Timekeeper:
                 return None
             now_ms = _recover_time_ms(readings, members, stored_ms, timekeeping)
             if all(reading.time_ms is None for reading in readings.values()):
-                self._disputed_ms = [one.wall_ms - now_ms for one in readings.values() if one.wall_ms > now_ms]
+                self._disputed_ms = tuple(one.wall_ms - now_ms for one in readings.values() if one.wall_ms > now_ms)
         self._waiting_since_s = None
         before = timekeeping or Timekeeping()
+        disputed_ms = before.disputed_ms if self._disputed_ms is None else self._disputed_ms
         offsets_ms = [reading.wall_ms - now_ms for node, reading in readings.items() if node in members]
-        move_ms, jump = self._follow(now_ms, offsets_ms, len(members) // 2 + 1, before)
+        majority = len(members) // 2 + 1
+        move_ms, jump = self._follow(now_ms, offsets_ms, majority, replace(before, disputed_ms=disputed_ms))
+        self._disputed_ms = () if _agree(offsets_ms, majority) else disputed_ms
         # A step takes effect when it is applied, on this node as on the others.
         step_ms = move_ms if abs(move_ms) > TRUSTED_MS and timekeeping is not None else 0
         self._skews.lead(now_ms + move_ms - step_ms)
@@ -88,10 +91,18 @@ class Timekeeper:
             for session in view.sessions()
             if session.live and session.off_at_ms is not None and _is_synced(readings.get(session.node), now_ms)
         )
-        is_news = timekeeping is None or step_ms or synced or _differs(jump, before.jump)
+        has_changed = _differs(jump, before.jump) or self._disputed_ms != before.disputed_ms
+        is_news = timekeeping is None or step_ms or synced or has_changed
         if not is_news and now_ms - stored_ms < CLOCK_EVERY_MS:
             return None
-        return SetClock(now_ms=now_ms + move_ms, epoch=before.epoch, step_ms=step_ms, jump=jump, synced=synced)
+        return SetClock(
+            now_ms=now_ms + move_ms,
+            epoch=before.epoch,
+            step_ms=step_ms,
+            jump=jump,
+            synced=synced,
+            disputed_ms=self._disputed_ms,
+        )
 
     def _must_wait(
         self, now_s: float, heard: Collection[str], members: Collection[str], disconnected: Collection[str]
@@ -107,15 +118,13 @@ class Timekeeper:
         self, now_ms: int, offsets_ms: Collection[int], majority: int, before: Timekeeping
     ) -> tuple[int, ClockJump | None]:
         """Return how far to move the time, and the jump to record. `offsets_ms` are the wall clocks less `now_ms`."""
-        jump, middle_ms = before.jump, median_ms(offsets_ms, 0, NEAR_MS) or 0
-        agree = sum(abs(offset_ms - middle_ms) <= NEAR_MS for offset_ms in offsets_ms) >= majority
+        jump, middle_ms = before.jump, _middle_ms(offsets_ms)
+        agree = _agree(offsets_ms, majority)
         far_ms = [offset_ms for offset_ms in offsets_ms if abs(offset_ms) > CLOCK_SKEW_MAX_MS]
         # If the clocks undo an accepted jump forward, the monotonic clock was right after all.
         is_undone = before.step_ms > 0 > middle_ms and not is_clock_skewed(-middle_ms, before.step_ms)
         # An estimate that no majority supported is not worth keeping against the clock that proves to be right.
-        is_settled = jump is None and any(abs(offset_ms - middle_ms) <= NEAR_MS for offset_ms in self._disputed_ms)
-        if agree:
-            self._disputed_ms = []
+        is_settled = jump is None and any(abs(offset_ms - middle_ms) <= NEAR_MS for offset_ms in before.disputed_ms)
         if agree and (is_undone or is_settled or abs(middle_ms) <= CLOCK_SKEW_MAX_MS):
             return middle_ms, None
         if not agree and len(far_ms) < majority:
@@ -209,6 +218,16 @@ def _recover_time_ms(
     held_ms = 0 if timekeeping.jump is None else timekeeping.jump.offset_ms
     options_ms = ([at_ms for at_ms in (wall_ms, wall_ms - held_ms) if at_ms >= earliest_ms] for wall_ms in walls_ms)
     return median_low([min(times_ms) for times_ms in options_ms if times_ms] or [stored_ms])
+
+
+def _middle_ms(offsets_ms: Collection[int]) -> int:
+    return median_ms(offsets_ms, 0, NEAR_MS) or 0
+
+
+def _agree(offsets_ms: Collection[int], majority: int) -> bool:
+    """Return whether a majority of the wall clocks show the same time."""
+    middle_ms = _middle_ms(offsets_ms)
+    return sum(abs(offset_ms - middle_ms) <= NEAR_MS for offset_ms in offsets_ms) >= majority
 
 
 def _is_synced(reading: ClockReading | None, now_ms: int) -> bool:

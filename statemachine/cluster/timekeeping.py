@@ -22,7 +22,7 @@ def set_clock(ctx: ApplyContext, command: SetClock) -> PlainReply:
     now_ms = command.now_ms
     if ctx.timekeeping is not None and not command.step_ms:
         now_ms = max(now_ms, ctx.clock_ms or 0)
-    _move(ctx, replace(before, jump=command.jump), now_ms, command.step_ms)
+    _move(ctx, replace(before, jump=command.jump, disputed_ms=command.disputed_ms), now_ms, command.step_ms)
     for node_state in ctx.nodes.values():
         if node_state.session.node in command.synced:
             node_state.session = replace(node_state.session, off_at_ms=None)

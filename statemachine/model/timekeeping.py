@@ -7,6 +7,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from statemachine.model.cluster_version import OMIT_DEFAULT
 from statemachine.model.limits import CLOCK_GAPS_MAX, PRUNE_AFTER_MS, TIME_MS_MAX
 from statemachine.model.records import Record
 
@@ -50,6 +51,8 @@ class Timekeeping(Record, frozen=True, kw_only=True):
     """The periods that the clock skipped, in an outage or a step. They do not count towards any age."""
     repeated_until_ms: int = 0
     """The end of the period that the cluster passes through for the second time, because of a step back."""
+    disputed_ms: Annotated[tuple[int, ...], OMIT_DEFAULT] = ()
+    """The offsets of the wall clocks that were ahead of the time estimated after an outage, until a majority agrees."""
 
 
 def with_gap(gaps: Gaps, from_ms: int, until_ms: int) -> Gaps:

@@ -1050,6 +1050,7 @@ class SetClock(Command, frozen=True, kw_only=True, tag="set_clock"):
     jump: ClockJump | None = None
     synced: tuple[NodeId, ...] = ()
     """Members that reported a skewed clock, and have learned the cluster time since."""
+    disputed_ms: Annotated[tuple[StepMs, ...], OMIT_DEFAULT] = ()
 
 
 class AcceptClock(Command, frozen=True, kw_only=True, tag="accept_clock"):

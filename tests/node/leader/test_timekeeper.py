@@ -219,16 +219,19 @@ def test_long_outage_resumes_unattended_despite_one_wrong_clock(
     assert cluster.jump is None
 
 
+@pytest.mark.parametrize("leader", ["n1", "n2"])
 @pytest.mark.parametrize("remedy", ["correct the clock", "start the third member"])
 @pytest.mark.parametrize(("outage_ms", "wrong_ms"), [(8000, -20_000), (60_000, -20_000), (24 * HOUR, -HOUR)])
 def test_estimate_from_a_slow_clock_yields_to_the_first_majority(
-    cluster: Cluster, outage_ms: int, wrong_ms: int, remedy: str
+    cluster: Cluster, outage_ms: int, wrong_ms: int, remedy: str, leader: str
 ) -> None:
     cluster.skews.clear()
     cluster.true_ms += outage_ms
     cluster.set_clocks(wrong_ms, "n1")
     cluster.start("n1", "n2")
     cluster.run(10)
+    cluster.leader = leader
+    cluster.run(2)
     if remedy == "correct the clock":
         cluster.set_clocks(0)
     else:
