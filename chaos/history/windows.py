@@ -7,7 +7,7 @@ from math import inf
 from typing import TypeVar
 
 from chaos.history.allowances import JITTER_S, MEASUREMENT, Allowance
-from chaos.history.events import History, TargetCall, Window
+from chaos.history.events import History, SessionOpened, TargetCall, Window
 
 _CLOCKS = "runbooks/clocks.md#small-errors"
 TRUSTED_S = Allowance(2.0, _CLOCKS, "within 2 s of the cluster time")
@@ -73,6 +73,17 @@ def clock_lag_s(history: History, at_s: float) -> float:
     if has_fault(history, at_s - CLOCK_MEMORY_S, at_s):
         return TRUSTED_S + UNCONFIRMED_S
     return TRUSTED_S + clock_spread_s(history, at_s, at_s)
+
+
+def estimate_lag_s(history: History, at_s: float) -> float:
+    """Return how far behind the cluster time may be, because restarted members estimated it from a slow clock."""
+    since_s = at_s - CLOCK_MEMORY_S
+    members = {one.node for one in history.truth if isinstance(one, SessionOpened)} - set(history.workers)
+    restarted = {node for node in members if was_down(history, node, since_s, at_s)}
+    if 2 * len(restarted) <= len(members):
+        return 0.0
+    errors = (one for one in during(history.clock_errors, since_s, at_s) if one.node in restarted)
+    return max([0.0, *(-one.offset_s for one in errors)])
 
 
 def clock_spread_s(history: History, from_s: float, until_s: float) -> float:

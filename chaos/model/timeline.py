@@ -10,6 +10,7 @@ from math import inf
 from chaos.history.conditions import Conditions
 from chaos.history.events import Definition, History, JobChanged, Operation
 from chaos.history.periods import Periods, during, union
+from chaos.history.windows import estimate_lag_s
 from chaos.model.uncertainty import NOT_YET, Span, Uncertainty
 
 CHANGES = ("create", "update", "pause", "resume", "delete")
@@ -78,8 +79,10 @@ class Timeline:
         decided = self._uncertainty.decided(change.at_s)
         if (change.job_id, change.version) in self._conditions.automatic_pauses:
             return decided  # The report that caused it may have been sent long before its commit.
-        sent_s = [op.invoked_s - self._uncertainty.error_s(change.at_s) for op in self._requests_pending_at(change)]
-        return Span(min(sent_s, default=decided.earliest_s), decided.latest_s)
+        error_s = self._uncertainty.error_s(change.at_s)
+        sent_s = (op.invoked_s for op in self._requests_pending_at(change))
+        dated_s = [at_s - max(error_s, estimate_lag_s(self._history, at_s)) for at_s in sent_s]
+        return Span(min(dated_s, default=decided.earliest_s), decided.latest_s)
 
     def _requests_pending_at(self, change: JobChanged) -> list[Operation]:
         """Return the requests that may have made a change."""

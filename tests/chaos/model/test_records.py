@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from chaos.history.calendar_oracle import is_excluded
-from chaos.history.events import CalendarSet, History, JobAutoChanged, JobChanged
+from chaos.history.events import CalendarSet, ClockError, History, JobAutoChanged, JobChanged
 from chaos.model import limits, records
+from chaos.model.job import Model
 from chaos.model.judge import Rule
 from chaos.model.ticks import jitters_s
 from node.cron.hashing import stable_jitter_ms
@@ -202,3 +203,11 @@ def test_days_follow_the_calendar_zone_or_else_the_job_zone() -> None:
     assert [is_excluded(utc, "Atlantic/Cape_Verde", at) for at in (midnight_ms - 1, midnight_ms)] == [False, True]
     later_ms = midnight_ms + HOUR_MS
     assert [is_excluded(own, "Atlantic/Cape_Verde", at) for at in (later_ms - 1, later_ms)] == [False, True]
+
+
+@pytest.mark.parametrize(("restarted", "earliest_s"), [("n1 n2", 30), ("n2", 44)])
+def test_a_slow_clock_can_date_a_request_after_most_members_have_restarted(restarted: str, earliest_s: float) -> None:
+    history = Timeline().outage(40, 45, restarted).job("b").edit(50).history()
+    slow = ClockError(node="n2", from_s=35, until_s=60, offset_s=-20.0)
+    edit = Model(replace(history, clock_errors=[slow])).jobs["b"].timeline.versions[-1]
+    assert edit.start.earliest_s == pytest.approx(earliest_s, abs=0.1)
