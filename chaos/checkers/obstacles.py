@@ -121,11 +121,14 @@ class Obstacles:
         return self.on_all_nodes(life.job.job_id, unusable)
 
     def _avoided(self, node: str) -> Periods:
-        """Return when runs may avoid a node that had no egress. A probe that makes no call doubles that time."""
-        attempts = self._attempts_of(lambda job: job.target_type == "http")
-        uncalled_s = sorted(one.claim.at_s for one in attempts if one.claim.node == node and not one.call)
+        """Return when runs may avoid a node that could not connect. A probe that makes no call doubles that time."""
+        attempts = [one for one in self._attempts_of(lambda job: job.target_type == "http") if one.claim.node == node]
+        uncalled_s = sorted(one.claim.at_s for one in attempts if not one.call)
+        # If another node is the first to see a destination come back, the fault seems to have been this node's own.
+        unsent = union(during(one.claim.at_s, one.freed_s) for one in attempts if one.is_unsent)
+        outages_s = [span for span in self.conditions.cut_off_s(node, "destination-down") if unsent & during(*span)]
         found = NEVER
-        for from_s, until_s in self.conditions.cut_off_s(node):
+        for from_s, until_s in (*self.conditions.cut_off_s(node, "no-egress"), *outages_s):
             probe_s = _next_probe_s(from_s, until_s + RECOVERED_S)
             for claim_s in uncalled_s:
                 if claim_s < probe_s and claim_s in self.conditions.disturbed:

@@ -62,9 +62,9 @@ class Conditions:
         faults = (fault for fault in self._history.faults if fault.kind in EGRESS_FAULTS and _hits(fault, node))
         return union(during(from_s, until_s + longer_s) for from_s, until_s in map(self._span_s, faults))
 
-    def cut_off_s(self, node: str) -> list[tuple[float, float]]:
-        """Return the start and end of each fault in which the node alone had no egress."""
-        return [self._span_s(one) for one in self._history.faults if one.kind == "no-egress" and _hits(one, node)]
+    def cut_off_s(self, node: str, kind: str) -> list[tuple[float, float]]:
+        """Return the start and end of each fault of one of the EGRESS_FAULTS in which the node could not connect."""
+        return [self._span_s(one) for one in self._history.faults if one.kind == kind and _hits(one, node)]
 
     def present(self, node: str) -> Periods:
         """Return when the node had joined the cluster and was running."""

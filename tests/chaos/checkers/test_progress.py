@@ -84,6 +84,17 @@ def after_probe(probe_s: float, *, is_lost: bool) -> Timeline:
     return timeline.due(10)
 
 
+def after_outage_of_destination(*, has_failed: bool) -> Timeline:
+    """Return a timeline in which n1 stays full after its destination was down, and n2 may have tried to connect."""
+    timeline = Timeline(slots=8, timeout_s=1.0).fault("destination-down", 0, 30)
+    if has_failed:
+        timeline.due(29).claim(29, "n2").report(29, "failed", is_unsent=True).becomes("cancelled", 29)
+    timeline.job("long", timeout_s=200.0)
+    for _ in range(6):
+        timeline.due(30).runs(30, 150)
+    return timeline.job("short", timeout_s=1.0).due(50)
+
+
 def after_long_outage(start_s: float) -> History:
     """Return a history in which n1 stays full, and n2 had no egress for the first 400 s."""
     timeline = Timeline(slots=8, timeout_s=900.0).fault("no-egress n2", 0, 400)
@@ -174,6 +185,8 @@ EDGES = [
     starts_by("idle second node", 12, lambda: behind(6, slots=8)),
     starts_by("second node is avoided", 22, lambda: behind(6, slots=8).fault("no-egress n2", 0, 9)),
     Edge("probe after a long outage", "AVOIDED_S", due_runs_make_progress, after_long_outage, 712, 0.02),
+    starts_by("node that found the destination down", 82, lambda: after_outage_of_destination(has_failed=True)),
+    starts_by("node that did not try it", 52, lambda: after_outage_of_destination(has_failed=False)),
     starts_by("lost probe", 62, lambda: after_probe(30, is_lost=True)),
     starts_by("probe with a call", 42, lambda: after_probe(30, is_lost=False)),
     starts_by("lost claim after the probe", 40, lambda: after_probe(70, is_lost=True)),
