@@ -21,7 +21,8 @@ def may_be_skipped_as_missed(job: Job, tick: Tick, decided: Span) -> bool:
     age_s = decided.latest_s - tick.due.earliest_s
     pauses = (one for one in job.timeline.pauses if "paused_at" in one.resumed_from or "run_at" in tick.kinds)
     unable = may_be_delayed(job, tick) | union(during(one.start.earliest_s, one.end.latest_s) for one in pauses)
-    if not unable & during(tick.due.earliest_s - job.step_s, decided.latest_s):
+    was_hindered = bool(unable & during(tick.due.earliest_s - job.step_s, decided.latest_s))
+    if not (was_hindered or _follows_a_waiting_run(job, tick)):
         return False
     newer = (one for one in job.ticks.by_time.values() if one.at_ms > tick.at_ms)
     has_newer = any(one.due.earliest_s <= decided.latest_s for one in newer)
@@ -34,6 +35,12 @@ def may_be_skipped_as_missed(job: Job, tick: Tick, decided: Span) -> bool:
         if is_missed and (is_excluded or _skips(definition, age_s, has_newer=has_newer)):
             return True
     return False
+
+
+def _follows_a_waiting_run(job: Job, tick: Tick) -> bool:
+    """Rule: Horae's own delay misses no tick, "unless an earlier run of its job is still waiting"."""
+    earlier = (one for one in job.runs if one.is_tick and one.run.due_ms < tick.at_ms)
+    return any(one.created_s <= tick.due.latest_s and tick.due.earliest_s <= one.start_s for one in earlier)
 
 
 def may_be_skipped_as_paused(job: Job, tick: Tick, record: Lifetime) -> bool:

@@ -33,7 +33,7 @@ def may_be_queued(job: Job, life: Lifetime) -> Periods:
     """
     rivals = (one for one in job.rivals(life) if one.end_s > life.due_s and one.created_s <= life.end_s)
     active = {
-        one: one.unfinished if _went_first(one, life) or _passed_in_a_pause(job, one, life) else one.claimed
+        one: one.unfinished if _went_first(job, one, life) or _passed_in_a_pause(job, one, life) else one.claimed
         for one in rivals
     }
     # A run that was requested keeps its policy through an edit, and so keeps the queue behind it.
@@ -49,7 +49,16 @@ def may_be_queued(job: Job, life: Lifetime) -> Periods:
             blocking = (when for one, when in active.items() if is_missed or _may_be_missed(job, one))
             queued |= during(version.start.earliest_s) & union(blocking)
     catching_up = (when for one, when in active.items() if _may_catch_up(job, one))
-    return (queued | union(catching_up)) - life.claimed
+    return (queued | union(catching_up) | _behind_queued_requests(job, life)) - life.claimed
+
+
+def _behind_queued_requests(job: Job, life: Lifetime) -> Periods:
+    """Rule: "After a resume, held runs wait their turn", even with `allow` if an earlier request asked to queue."""
+    was_held = life.is_tick and bool(during(life.due_s, life.start_s) & job.timeline.may_be_inactive)
+    if not was_held:
+        return NEVER
+    queued = (one for one in job.rivals(life) if one.override not in (None, "allow") and _went_first(job, one, life))
+    return union(during(one.created_s, one.start_s + job.step_s) for one in queued)
 
 
 def was_queued(job: Job, life: Lifetime) -> Periods:
@@ -194,9 +203,10 @@ def _may_catch_up(job: Job, life: Lifetime) -> bool:
     return had_policy and _may_be_missed(job, life)
 
 
-def _went_first(one: Lifetime, other: Lifetime) -> bool:
+def _went_first(job: Job, one: Lifetime, other: Lifetime) -> bool:
     """Return whether one run may have had its turn before another: it was due first, or it was taken first."""
-    if one.due_s < other.due_s:
+    was_requested_in_jitter = other.is_tick and not one.is_tick and one.due_s < job.due(other).latest_s
+    if one.due_s < other.due_s or was_requested_in_jitter:
         return True
     if not other.attempts and any(attempt.claim.at_s < other.end_s for attempt in one.attempts):
         return True

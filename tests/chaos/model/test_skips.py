@@ -84,7 +84,16 @@ EDGES = [
     at_least("overlap", RULE, 8.495, lambda s: overlapped("skip", s)),
     at_least("delete", RULE, 19.995, lambda s: skipped("superseded", s).request("delete", 20)),
 ]
+
+
+def missed_behind(start_s: float, grace_s: float) -> Timeline:
+    """Return a timeline in which the tick of 10 s is skipped as missed, and the one before it starts at `start_s`."""
+    return skipped("misfire", 10.1 + grace_s, misfire_grace_s=grace_s).due(9).runs(start_s)
+
+
 WITHOUT_CAUSE = {
+    "missed behind a run that has started": missed_behind(9.5, grace_s=0.0),
+    "missed behind a waiting run, with time to fire": missed_behind(30, grace_s=5.0),
     "unknown reason": skipped("tired"),
     "no calendar": skipped("calendar"),
     "allowed day": on_calendar(DAY + 1),
@@ -138,6 +147,7 @@ WITHOUT_CAUSE = {
     "replaced without that policy": cancelled("replaced: a1").due(19),
 }
 WITH_CAUSE = {
+    "missed behind a waiting run, without a grace": missed_behind(30, grace_s=0.0),
     "calendar": on_calendar(DAY),
     "automatic pause that a fault has delayed": paused_automatically(14).fault("stop", 8, 14),
     "paused before it was due": withdrawn("now"),

@@ -171,3 +171,26 @@ def test_a_tick_waits_behind_a_missed_one_after_catch_up_is_switched_off(policy:
     timeline = Timeline(misfire_policy=policy, misfire_grace_s=2.0).due(4).runs(30, 20).edit(20, misfire_policy="skip")
     [job] = Model(timeline.due(40).runs(50).history()).jobs.values()
     assert (45 in overlap.may_be_queued(job, job.lives[-1])) is is_queued
+
+
+def is_queued_at(timeline: Timeline, at_s: float) -> bool:
+    """Return whether the timeline's tick may have been in its job's queue."""
+    [job] = Model(timeline.history()).jobs.values()
+    [tick] = [life for life in job.lives if life.is_tick]
+    return at_s in overlap.may_be_queued(job, tick)
+
+
+@pytest.mark.parametrize(("requested_s", "is_queued"), [(100.01, True), (104, False)])
+def test_a_run_that_is_requested_during_the_jitter_goes_first(requested_s: float, is_queued: bool) -> None:
+    timeline = Timeline(schedule="@every 10s", max_concurrent=1, jitter_s=3.0).due(100).runs(130)
+    timeline.due(requested_s, requested_s, kind=RunKind.MANUAL).runs(140)
+    assert is_queued_at(timeline, 120) is is_queued
+
+
+@pytest.mark.parametrize("was_held", [True, False])
+def test_a_held_tick_waits_behind_a_request_that_asked_to_queue(was_held: bool) -> None:
+    timeline = Timeline().due(9, 9, kind=RunKind.MANUAL).runs(50)
+    timeline.request("run_now", 9, subject="a0", overlap_policy="queue_all")
+    if was_held:
+        timeline.request("pause", 8).request("resume", 20, value="paused_at")
+    assert is_queued_at(timeline.due(10).runs(50), 40) is was_held
