@@ -9,9 +9,9 @@ from itertools import islice, zip_longest
 from msgspec import json
 from msgspec.structs import replace
 
-from node.cron.schedule import InvalidSchedule, ScheduleSpec, instant_text
+from node.cron.schedule import InvalidSchedule, instant_text
 from node.interface.errors import Conflict, Invalid
-from node.policy.timeline import period_of, spec_of, timeline_of
+from node.policy.timeline import earlier_spec, period_of, spec_of, timeline_of
 from statemachine.model.limits import (
     ARCHIVE_AFTER_MS,
     BURST_AHEAD_MAX_MS,
@@ -127,7 +127,7 @@ def _merged(schedules: Sequence[EarlierSchedule]) -> list[EarlierSchedule]:
 
 
 def _is_run_at_of(job: Job, earlier: EarlierSchedule) -> bool:
-    return job.run_at_ms is not None and json.decode(earlier.spec, type=ScheduleSpec).run_at_ms == job.run_at_ms
+    return job.run_at_ms is not None and earlier_spec(earlier).run_at_ms == job.run_at_ms
 
 
 # A new `run_at`

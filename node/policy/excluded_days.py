@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import datetime
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
-from copy import copy
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
+from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
 from node.cron.schedule import Schedule
@@ -19,19 +19,35 @@ FOREVER_MS = 253_402_300_800_000
 """Start of the year 10000, later than any tick. Open-ended exclusions end here."""
 
 
+class _Rule(NamedTuple):
+    """The days of one calendar, and the half-open period in which they apply."""
+
+    zone: ZoneInfo
+    spans: Sequence[tuple[int, int]]
+    from_ms: int = 0
+    until_ms: int = FOREVER_MS
+
+    def range_ms(self, first_day: int, last_day: int) -> tuple[int, int]:
+        """Return the half-open range that these days exclude."""
+        start_ms, end_ms = _start_ms(first_day, self.zone), _start_ms(last_day + 1, self.zone)
+        return max(start_ms, self.from_ms), min(end_ms, self.until_ms)
+
+
 class ExcludedDays:
     """The union of the days that some calendars exclude."""
 
     def __init__(self, calendars: Sequence[Calendar], tz: str) -> None:
         """Use the time zone `tz` for calendars that have none."""
-        self._calendars = [(zone_info(calendar.tz or tz), calendar.spans, calendar.name) for calendar in calendars]
-        self._from_ms: dict[str, int] = {}
+        self._rules = [_Rule(zone_info(calendar.tz or tz), calendar.spans) for calendar in calendars]
 
-    def starting_at(self, from_ms: dict[str, int]) -> ExcludedDays:
-        """Return a copy in which the named calendars exclude no tick before their times. `spans` is unaffected."""
-        later = copy(self)
-        later._from_ms = from_ms
-        return later
+    @classmethod
+    def in_sequence(cls, parts: Iterable[tuple[ExcludedDays, int]]) -> ExcludedDays:
+        """Join parts of which each applies from the end of the one before it up to, but not including, its own time."""
+        joined, from_ms = cls((), "UTC"), 0
+        for part, until_ms in parts:
+            joined._rules += [rule._replace(from_ms=from_ms, until_ms=until_ms) for rule in part._rules]
+            from_ms = until_ms
+        return joined
 
     def excluded_from(self, at_ms: int) -> int | None:
         """Return the start of the excluded period that contains `at_ms`, or None if it is not excluded."""
@@ -43,11 +59,7 @@ class ExcludedDays:
 
     def spans(self, from_ms: int, to_ms: int) -> Iterator[tuple[int, int]]:
         """Yield the excluded parts of a range in order, as half-open (start, end) pairs."""
-        edges = sorted(
-            (_start_ms(first, zone), _start_ms(last + 1, zone))
-            for zone, spans, _ in self._calendars
-            for first, last in spans
-        )
+        edges = sorted(rule.range_ms(*days) for rule in self._rules for days in rule.spans)
         at_ms = from_ms
         for start_ms, end_ms in edges:
             if at_ms < min(end_ms, to_ms) and start_ms < to_ms:
@@ -64,12 +76,13 @@ class ExcludedDays:
         return found
 
     def _span_edge(self, at_ms: int, first: bool) -> int | None:
-        for zone, spans, name in self._calendars:
-            day = datetime.datetime.fromtimestamp(at_ms / 1000, zone).toordinal()
-            index = bisect_right(spans, (day, DAY_MAX)) - 1
-            if index >= 0 and spans[index][0] <= day <= spans[index][1] and at_ms >= self._from_ms.get(name, 0):
-                edge_ms = _start_ms(spans[index][0] if first else spans[index][1] + 1, zone)
-                return max(edge_ms, self._from_ms.get(name, edge_ms))
+        for rule in self._rules:
+            day = datetime.datetime.fromtimestamp(at_ms / 1000, rule.zone).toordinal()
+            index = bisect_right(rule.spans, (day, DAY_MAX)) - 1
+            is_listed = index >= 0 and day <= rule.spans[index][1]
+            if is_listed and rule.from_ms <= at_ms < rule.until_ms:
+                start_ms, end_ms = rule.range_ms(*rule.spans[index])
+                return start_ms if first else end_ms
         return None
 
 

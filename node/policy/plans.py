@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from msgspec import structs
 
-from node.policy.excluded_days import ExcludedDays, excluded_days, next_allowed
-from node.policy.timeline import Timeline, has_jitter, timeline_of
+from node.policy.excluded_days import FOREVER_MS, ExcludedDays, excluded_days, next_allowed
+from node.policy.timeline import Timeline, earlier_spec, has_jitter, timeline_of
 from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
 from statemachine.queries.read_view import ReadView
@@ -33,25 +34,23 @@ def make_plan(view: ReadView, job: Job) -> Plan:
 
 
 def _excluded_ticks(view: ReadView, job: Job) -> ExcludedDays | None:
-    """Return the excluded days, without the time before the job had each calendar."""
+    """Return the excluded days. Each earlier schedule has its own calendars, and its own zone to read them in."""
     excluded = excluded_days_of(view, job)
     if excluded is None or not job.earlier_schedules:
         return excluded
-    added_ms = {
-        name: earlier.until_ms + 1
-        for earlier in job.earlier_schedules
-        for name in job.exclude_calendars
-        if name not in earlier.exclude_calendars
-    }
-    return excluded.starting_at(added_ms)
+    earlier = [
+        (_days_of(view, one.exclude_calendars, earlier_spec(one).tz), one.until_ms + 1) for one in job.earlier_schedules
+    ]
+    return ExcludedDays.in_sequence([*earlier, (excluded, FOREVER_MS)])
 
 
 def excluded_days_of(view: ReadView, job: Job) -> ExcludedDays | None:
     """Return the days that the job's calendars currently exclude, or None if it has no calendars."""
-    if not job.exclude_calendars:
-        return None
-    found = [view.calendar(name) for name in job.exclude_calendars]
-    return excluded_days(tuple([calendar for calendar in found if calendar is not None]), job.tz)
+    return _days_of(view, job.exclude_calendars, job.tz) if job.exclude_calendars else None
+
+
+def _days_of(view: ReadView, names: Sequence[str], tz: str) -> ExcludedDays:
+    return excluded_days(tuple(filter(None, map(view.calendar, names))), tz)
 
 
 def next_tick_to_run(view: ReadView, job: Job) -> int | None:

@@ -125,8 +125,12 @@ def _without_shared_tick(period: Period, earlier: Sequence[Period]) -> Period:
 
 def period_of(job_id: str, earlier: EarlierSchedule) -> Period:
     """Compile one of a job's earlier schedules."""
-    schedule = compile_schedule(json.decode(earlier.spec, type=ScheduleSpec), job_id)
+    schedule = compile_schedule(earlier_spec(earlier), job_id)
     return Period(schedule, stable_jitter_ms(job_id, earlier.jitter_s), earlier.after_ms, earlier.until_ms)
+
+
+def earlier_spec(earlier: EarlierSchedule) -> ScheduleSpec:
+    return json.decode(earlier.spec, type=ScheduleSpec)
 
 
 def schedule_of(job: Job) -> Schedule:

@@ -17,6 +17,8 @@ from tests.support.node.edits import Site, play
 
 CATCH_UP = {"schedule": "@every 1s", "misfire_policy": "catch_up", "misfire_grace_s": 1}
 LABEL = {"labels": {"a": "b"}}
+WEST, EAST = "Etc/GMT+12", "Etc/GMT-14"
+"""Two zones that never have the same date."""
 FROM_PAUSE = {"from": "paused_at"}
 REFUSED = Outcome(kind=OutcomeKind.FAILED, is_unsent=True, detail="connection refused")
 RATE_LIMITED = Outcome(kind=OutcomeKind.FAILED, status=429)
@@ -202,6 +204,24 @@ async def calendar_added_during_a_pause(site: Site, policy: str = "catch_up") ->
     assert [due_ms - first_ms for due_ms in due_times(site, job)] == (
         [0, 1000, 2000] if policy == "catch_up" else [2000]
     )
+
+
+@pytest.mark.parametrize(("old", "new", "is_kept"), [(WEST, EAST, True), (EAST, WEST, False)])
+def test_a_new_zone_moves_a_calendars_days_only_for_future_ticks(tmp_path: Path, old, new, is_kept) -> None:
+    async def scenario(site: Site) -> None:
+        first_ms = site.now_ms() // 1000 * 1000 + 2000
+        days = [rfc3339(first_ms + hours * 3_600_000)[:10] for hours in (14, 38)]  # today and tomorrow in the east
+        await site.send("PUT", "/v1/calendars/c", {"days": days})
+        job = await site.create("a", starts_at=rfc3339(first_ms), **CATCH_UP | {"tz": old, "exclude_calendars": ["c"]})
+        await site.send("POST", f"{job}:pause")
+        await sleep((first_ms + 2200 - site.now_ms()) / 1000)
+        await site.send("PATCH", job, {"tz": new})
+        await sleep(1)
+        await site.send("POST", f"{job}:resume", FROM_PAUSE)
+        await sleep(1.5)
+        assert [due_ms - first_ms for due_ms in due_times(site, job)] == ([0, 1000, 2000] if is_kept else [3000, 4000])
+
+    play(tmp_path, scenario)
 
 
 @pytest.mark.parametrize(
