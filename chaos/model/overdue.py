@@ -153,11 +153,14 @@ def _was_to_run(job: Job, tick: Lifetime, at_s: float) -> bool:
 def _may_displace(job: Job, tick: Lifetime, at_s: float) -> bool:
     """A tick displaces a run "before its own overlap policy applies", and may give way itself in the same step.
 
-    A parent, too, may end in that step, because it is unfinished until its node runs have been counted.
+    A parent, too, may end in that step, because it is unfinished until its node runs have been counted. So may any
+    tick, if a change of its job is committed at the same moment.
     """
     if tick.is_live_at(at_s):
         return True
     if tick.end is None or tick.created_s > at_s:
         return False
     was_judged_next = tick.has_given_way or tick.is_parent or tick.reason in ("overlap", "replaced")
-    return tick.end.state in ("succeeded", "dead") or (tick.end_s == at_s and was_judged_next)
+    was_changed_next = any(version.change.at_s == at_s for version in job.timeline.versions)
+    ended_next = tick.end_s == at_s and (was_judged_next or was_changed_next)
+    return tick.end.state in ("succeeded", "dead") or ended_next

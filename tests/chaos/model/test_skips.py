@@ -147,6 +147,10 @@ WITHOUT_CAUSE = {
     "replaced without that policy": cancelled("replaced: a1").due(19),
 }
 WITH_CAUSE = {
+    "gave way just before a deletion": skipped(OVERDUE)
+    .due(75)
+    .request("delete", 80)
+    .becomes("skipped", 80, "superseded"),
     "missed behind a waiting run, without a grace": missed_behind(30, grace_s=0.0),
     "calendar": on_calendar(DAY),
     "automatic pause that a fault has delayed": paused_automatically(14).fault("stop", 8, 14),
