@@ -194,3 +194,12 @@ def test_a_held_tick_waits_behind_a_request_that_asked_to_queue(was_held: bool) 
     if was_held:
         timeline.request("pause", 8).request("resume", 20, value="paused_at")
     assert is_queued_at(timeline.due(10).runs(50), 40) is was_held
+
+
+@pytest.mark.parametrize(("edit_s", "is_breach"), [(60, False), (5, True)])
+def test_a_run_at_that_is_set_later_is_no_newer_missed_tick(edit_s: float, is_breach: bool) -> None:
+    fields: dict[str, Any] = {"misfire_policy": "run_once", "misfire_grace_s": 2.0}
+    timeline = Timeline(ends_at_ms=at_ms(4), **fields).log(ClusterPaused, 1, is_paused=True)
+    timeline.log(ClusterPaused, 30, is_paused=False).due(4).runs(40)
+    timeline.edit(edit_s, run_at_ms=at_ms(10), **fields).due(10, 60).runs(60)
+    assert bool(breaches(MISSED, timeline)) is is_breach
