@@ -58,7 +58,8 @@ def clock_range_s(history: History, from_s: float, until_s: float, node: str | N
         offsets_s += [*cluster_s, min(cluster_s) - TRUSTED_S]  # The cluster time reaches the node with a delay.
         if was_down(history, error.node, from_s - CLOCK_MEMORY_S, until_s):  # It starts without the cluster time.
             offsets_s.append(max(-CLOCK_ERROR_MAX_S, min(error.offset_s, CLOCK_ERROR_MAX_S)))
-    if max(max(offsets_s) - min(cluster_s), max(cluster_s) - min(offsets_s)) > TRUSTED_S:
+    apart_s = max(max(offsets_s) - min(cluster_s), max(cluster_s) - min(offsets_s))
+    if apart_s + JITTER_S > TRUSTED_S:  # A node measures the difference over the network, with a clock that drifts.
         offsets_s += cluster_s
     return min(offsets_s), max(offsets_s)
 

@@ -211,3 +211,10 @@ def test_a_slow_clock_can_date_a_request_after_most_members_have_restarted(resta
     slow = ClockError(node="n2", from_s=35, until_s=60, offset_s=-20.0)
     edit = Model(replace(history, clock_errors=[slow])).jobs["b"].timeline.versions[-1]
     assert edit.start.earliest_s == pytest.approx(earliest_s, abs=0.1)
+
+
+@pytest.mark.parametrize(("worker_s", "is_early"), [(-1.1, False), (-0.7, True)])
+def test_a_worker_almost_too_far_from_its_member_may_take_that_time(worker_s: float, is_early: bool) -> None:
+    errors = [ClockError(node=node, from_s=0, until_s=60, offset_s=s) for node, s in (("n2", 0.85), ("w1", worker_s))]
+    history = replace(Timeline().due(10).runs(9.2, node="w1").history(), clock_errors=errors, workers=("w1",))
+    assert bool(breaches(records.no_call_is_early, history)) is is_early
