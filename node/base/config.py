@@ -26,11 +26,12 @@ RUNS_KEEP_DAYS_DEFAULT = 90.0
 """Days of run history."""
 ARCHIVE_AFTER_S_DEFAULT = 180
 ARCHIVE_WAIT_S_DEFAULT = 6 * 3600
-GC_THRESHOLDS = (50_000, 20, 100)
+GC_THRESHOLDS = (50_000, 3, 500)
 """Garbage collector thresholds for the node, Raft and worker processes.
 
 They allocate many short-lived objects with few cycles, and hold tens of thousands of long-lived objects that a full
-collection would traverse in the middle of a burst.
+collection would traverse in the middle of a burst. The middle generation is small, because collecting it stops the
+process: a million objects take a third of a member's lease.
 """
 REQUESTS_PER_S_DEFAULT = 500
 """API requests per client: far more than a user, script or dashboard needs, but too few to starve other clients."""
