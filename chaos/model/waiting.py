@@ -34,6 +34,8 @@ def may_be_held(job: Job, life: Lifetime) -> Periods:
         held |= during(0.0, job.due(life).latest_s)
     if job.belongs_to_a_tick(life):  # "A pause holds a job's ticks and their unstarted runs", redriven or not.
         held |= job.timeline.may_be_inactive
+    if life.node is not None:  # Its parent may have been an ordinary run, in an attempt, when an edit set `all_nodes`.
+        held |= union(one.claimed for one in job.lives if one.run.run_id == life.parent_id)
     if tick := job.tick_of(life):
         held |= may_be_unfired(job, tick) & during(0.0, life.created_s)
     return held
