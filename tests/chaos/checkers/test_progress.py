@@ -88,7 +88,7 @@ def after_outage_of_destination(*, has_failed: bool) -> Timeline:
     """Return a timeline in which n1 stays full after its destination was down, and n2 may have tried to connect."""
     timeline = Timeline(slots=8, timeout_s=1.0).fault("destination-down", 0, 30)
     if has_failed:
-        timeline.due(29).claim(29, "n2").report(29, "failed", is_unsent=True).becomes("cancelled", 29)
+        timeline.due(28).claim(28, "n2").report(29, "failed", is_unsent=True).becomes("cancelled", 29)
     timeline.job("long", timeout_s=200.0)
     for _ in range(6):
         timeline.due(30).runs(30, 150)
