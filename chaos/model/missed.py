@@ -84,9 +84,8 @@ def missed_ticks_follow_their_policy(job: Job) -> Iterator[str]:
         age_s = until_s - tick.due.latest_s
         definitions = job.definitions(life, life.start_s)
         grace_s = max(one.misfire_grace_s for one in definitions)
-        known = (
-            one for one in job.ticks.by_time.values() if one.time.latest_s < until_s
-        )  # A `run_at` may be set later.
+        # A `run_at` in the past may have been set only afterwards.
+        known = (one for one in job.ticks.by_time.values() if one.time.latest_s < until_s)
         newer = (one for one in known if one.at_ms > tick.at_ms)
         has_newer = any(one.due.latest_s + grace_s < until_s and _was_to_run(job, one) for one in newer)
         if age_s > grace_s and all(_skips(one, age_s, has_newer=has_newer) for one in definitions):

@@ -91,8 +91,9 @@ class Timekeeper:
             for session in view.sessions()
             if session.live and session.off_at_ms is not None and _is_synced(readings.get(session.node), now_ms)
         )
-        has_changed = _differs(jump, before.jump) or self._disputed_ms != before.disputed_ms
-        is_news = timekeeping is None or step_ms or synced or has_changed
+        is_doubt_new = _differs(jump, before.jump) or self._disputed_ms != before.disputed_ms
+        sets_time = timekeeping is None or step_ms != 0
+        is_news = sets_time or is_doubt_new or bool(synced)
         if not is_news and now_ms - stored_ms < CLOCK_EVERY_MS:
             return None
         return SetClock(
@@ -118,7 +119,8 @@ class Timekeeper:
         self, now_ms: int, offsets_ms: Collection[int], majority: int, before: Timekeeping
     ) -> tuple[int, ClockJump | None]:
         """Return how far to move the time, and the jump to record. `offsets_ms` are the wall clocks less `now_ms`."""
-        jump, middle_ms = before.jump, _middle_ms(offsets_ms)
+        jump = before.jump
+        middle_ms = _middle_ms(offsets_ms)
         agree = _agree(offsets_ms, majority)
         far_ms = [offset_ms for offset_ms in offsets_ms if abs(offset_ms) > CLOCK_SKEW_MAX_MS]
         # If the clocks undo an accepted jump forward, the monotonic clock was right after all.

@@ -29,7 +29,8 @@ class _Rule(NamedTuple):
 
     def range_ms(self, first_day: int, last_day: int) -> tuple[int, int]:
         """Return the half-open range that these days exclude."""
-        start_ms, end_ms = _start_ms(first_day, self.zone), _start_ms(last_day + 1, self.zone)
+        start_ms = _start_ms(first_day, self.zone)
+        end_ms = _start_ms(last_day + 1, self.zone)
         return max(start_ms, self.from_ms), min(end_ms, self.until_ms)
 
 
@@ -43,7 +44,8 @@ class ExcludedDays:
     @classmethod
     def in_sequence(cls, parts: Iterable[tuple[ExcludedDays, int]]) -> ExcludedDays:
         """Join parts of which each applies from the end of the one before it up to, but not including, its own time."""
-        joined, from_ms = cls((), "UTC"), 0
+        joined = cls((), "UTC")
+        from_ms = 0
         for part, until_ms in parts:
             joined._rules += [rule._replace(from_ms=from_ms, until_ms=until_ms) for rule in part._rules]
             from_ms = until_ms
