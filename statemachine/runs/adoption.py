@@ -24,7 +24,7 @@ from statemachine.runs.lifecycle import (
     reschedule,
 )
 from statemachine.runs.scopes import active_ids, count_active
-from statemachine.runs.ticks.creation import definition_at
+from statemachine.runs.ticks.creation import applies_from_ms, definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
     is_backfill_id,
@@ -90,7 +90,7 @@ def _admit_again(ctx: ApplyContext, job: Job, run: Run, new: Run) -> None:
     policy = run.overlap_policy or job.overlap_policy
     is_limited = run.catch_up or policy != "allow"
     waits_for = WaitsFor.EARLIER_RUN if is_limited or has_concurrency_limit(job) else WaitsFor.NODE
-    new = _hold(ctx, run, new, waits_for, changed_ms=_changed_ms(ctx, job, run, *_LIMITS, "paused_ms"))
+    new = _hold(ctx, run, new, waits_for, changed_ms=applies_from_ms(ctx, job, run.ready_ms, *_LIMITS, "paused_ms"))
     is_parent = job.all_nodes and run.kind is not RunKind.NODE
     if not _is_due(ctx, run):
         reschedule(ctx, new)
@@ -149,30 +149,14 @@ def _time_limits(ctx: ApplyContext, run: Run, before: Job, job: Job) -> dict[str
     fields: dict[str, Any] = {}
     has_start_limit = run.start_by_ms is not None or not is_backfill_id(run.run_id)
     if has_start_limit and before.start_deadline_s != job.start_deadline_s:
-        changed_ms = _changed_ms(ctx, job, run, "start_deadline_s")
-        fields["start_by_ms"] = start_by_ms(job, max(run.ready_ms, changed_ms))
+        fields["start_by_ms"] = start_by_ms(job, applies_from_ms(ctx, job, run.ready_ms, "start_deadline_s"))
     if before.run_timeout_s != job.run_timeout_s:
         fields["end_by_ms"] = None
     if is_tick(run) and before.misfire_grace_s != job.misfire_grace_s:
-        changed_ms = _changed_ms(ctx, job, run, "misfire_grace_s")
+        changed_ms = applies_from_ms(ctx, job, run.ready_ms, "misfire_grace_s")
         if run.ready_ms < changed_ms:
             fields["grace_from_ms"] = changed_ms
     return fields
-
-
-def _changed_ms(ctx: ApplyContext, job: Job, run: Run, *fields: str) -> int:
-    """Return the time of the edit that gave these fields their values.
-
-    A run may adopt several edits at once. If the grace was changed at 09:00 and a label at 09:05, it counts from 09:00.
-    """
-    values = attrgetter(*fields)
-    changed = job
-    for version in range(job.version - 1, run.job_version, -1):
-        earlier = definition_at(ctx, job.job_id, version)
-        if earlier is None or values(earlier) != values(job):
-            break
-        changed = earlier
-    return changed.updated_ms
 
 
 def _refusal_fields(ctx: ApplyContext, run: Run, before: Job, job: Job) -> dict[str, Any]:

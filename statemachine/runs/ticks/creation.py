@@ -7,6 +7,7 @@ decrease.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from operator import attrgetter
 
 import msgspec
 
@@ -59,9 +60,10 @@ def scheduled_run(
     )
     if release_ms != due_ms:
         run = msgspec.structs.replace(run, jitter_until_ms=release_ms)
-    if catch_up or job.start_deadline_s is not None:
-        return msgspec.structs.replace(run, catch_up=catch_up, start_by_ms=start_by_ms(job, release_ms))
-    return run
+    if job.start_deadline_s is not None:
+        counted_from_ms = applies_from_ms(ctx, job, release_ms, "start_deadline_s")
+        run = msgspec.structs.replace(run, start_by_ms=start_by_ms(job, counted_from_ms))
+    return msgspec.structs.replace(run, catch_up=True) if catch_up else run
 
 
 def _needs_release(ctx: ApplyContext, job: Job, due_ms: int, release_ms: int) -> bool:
@@ -94,6 +96,20 @@ def definition_at(ctx: ApplyContext, job_id: str, version: int) -> Job | None:
     if job is None or version >= job.version:
         return job
     return ctx.transaction.read(archive_key(job_id, version), ctx.tables.job_archive, decode_job)
+
+
+def applies_from_ms(ctx: ApplyContext, job: Job, due_ms: int, *fields: str) -> int:
+    """Return `due_ms`, or the time of a later edit that gave these fields their values.
+
+    Several edits may have passed. If the grace was changed at 09:00 and a label at 09:05, it counts from 09:00.
+    """
+    values = attrgetter(*fields)
+    while job.version > 1 and job.updated_ms > due_ms:
+        earlier = definition_at(ctx, job.job_id, job.version - 1)
+        if earlier is None or values(earlier) != values(job):
+            return job.updated_ms
+        job = earlier
+    return due_ms
 
 
 def archived_after(ctx: ApplyContext, job: Job) -> Iterator[Job]:

@@ -352,6 +352,21 @@ def test_new_time_limits_count_from_their_own_edit(backlog: Backlog) -> None:
     assert (run.job_version, run.grace_from_ms, run.start_by_ms) == (3, NOW_MS + 1000, NOW_MS + 51_000)
 
 
+@pytest.mark.parametrize(("edited_after_ms", "start_by_after_ms"), [(4000, 5000), (500, 2000)])
+def test_a_new_start_deadline_counts_from_the_edit_for_an_unfired_tick_too(
+    backlog: Backlog, edited_after_ms: int, start_by_after_ms: int
+) -> None:
+    due_ms, driver = NOW_MS + 1000, backlog.driver
+    driver.put("A", first_due_ms=due_ms, run_on={"zone": "none"})
+    for after_ms, fields in ((edited_after_ms, {"start_deadline_s": 1}), (4500, {"labels": {"a": "b"}})):
+        with driver.read_view() as view:
+            old = view.job("A")
+        job = replace(old, version=old.version + 1, updated_ms=NOW_MS + after_ms, change=None, **fields)
+        driver.apply(c.PutJob(now_ms=NOW_MS + after_ms, job=job, expected_version=old.version))
+    driver.apply(fire(tick(due_ms, version=3)))
+    assert driver.run(run_id_of("A", due_ms)).start_by_ms == NOW_MS + start_by_after_ms
+
+
 # Runs that wait for a timer
 
 DELETE = c.DeleteJob(now_ms=NOW_MS, job_id="A")
