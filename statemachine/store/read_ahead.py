@@ -16,9 +16,14 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
+from operator import attrgetter
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NamedTuple
 
+WINDOW_PAGES = 512
+"""Pages that are requested together. Finding them means reading the tree from its root."""
+RUN_PAGES_MAX = 32
+"""Pages in one request. Linux ignores what exceeds the readahead size of the device, which is 128 KiB by default."""
 DEPTH_MAX = 32
 """The greatest depth of a tree that LMDB supports."""
 
@@ -28,6 +33,14 @@ _PAGE = struct.Struct("=12xH2x")
 """The header of an `MDB_page`: the end of the 16-bit offsets of its nodes, which follow the header."""
 _BRANCH_NODE = struct.Struct("=IHH")
 """The header of an `MDB_node` on a little-endian machine: its child page in two parts, and the length of its key."""
+_AFTER_ALL = b"\xff" * 512
+
+
+class Page(NamedTuple):
+    """A page of the tree, and a key that is not above any of its own."""
+
+    first_key: bytes
+    page: int
 
 
 class ReadAhead:
@@ -37,38 +50,60 @@ class ReadAhead:
         self._data_file = data_file
         self._page_bytes = page_bytes
         self._name = name
+        self._last_key = b""
+        self._covered_until = b""
+        """The key up to which a scan that continues from `_last_key` has enough requested pages ahead of it."""
 
     def request(self, transaction: Any, after: bytes, size: int) -> None:
         """Start reading the pages that hold about `size` bytes of rows after a key. This does not wait for them."""
-        count = 2 * size // self._page_bytes + 1  # Pages are at least half full, unless rows were deleted.
+        is_covered = self._last_key < after < self._covered_until
+        self._last_key = after
+        if is_covered:
+            return
+        needed = 2 * size // self._page_bytes + 1  # Pages are at least half full, unless rows were deleted.
         with suppress(OSError, OverflowError, struct.error), self._data_file.open("rb", buffering=0) as file:
-            for page in sorted(islice(self.leaves(file, transaction, after), count)):
-                os.posix_fadvise(file.fileno(), page * self._page_bytes, self._page_bytes, os.POSIX_FADV_WILLNEED)
+            leaves = list(islice(self.leaves(file, transaction, after), WINDOW_PAGES + needed))
+            is_last_window = len(leaves) <= WINDOW_PAGES
+            self._covered_until = _AFTER_ALL if is_last_window else leaves[WINDOW_PAGES].first_key
+            for run in _runs(sorted(leaf.page for leaf in leaves)):
+                offset = run.start * self._page_bytes
+                os.posix_fadvise(file.fileno(), offset, len(run) * self._page_bytes, os.POSIX_FADV_WILLNEED)
 
-    def leaves(self, file: BinaryIO, transaction: Any, key: bytes) -> Iterator[int]:
-        """Yield the numbers of the leaf pages from the one for `key` on, as of the transaction's start."""
+    def leaves(self, file: BinaryIO, transaction: Any, key: bytes) -> Iterator[Page]:
+        """Yield the leaf pages from the one for `key` on, as of the transaction's start."""
         depth, root = _DATABASE.unpack(transaction.get(self._name, b""))
         if 0 < depth <= DEPTH_MAX:
-            yield from self._leaves_under(file, root, depth, key)
+            yield from self._leaves_under(file, Page(b"", root), depth, key)
 
-    def _leaves_under(self, file: BinaryIO, page: int, depth: int, key: bytes) -> Iterator[int]:
+    def _leaves_under(self, file: BinaryIO, top: Page, depth: int, key: bytes) -> Iterator[Page]:
         if depth == 1:
-            yield page
+            yield top
             return
-        first_keys, children = _branches(os.pread(file.fileno(), self._page_bytes, page * self._page_bytes))
-        start = bisect_right(first_keys, key, lo=1) - 1  # The first child has no key: it takes all lower ones.
+        children = _children(os.pread(file.fileno(), self._page_bytes, top.page * self._page_bytes))
+        # The first child has no key of its own: it starts where its parent does.
+        children[:1] = [child._replace(first_key=top.first_key) for child in children[:1]]
+        start = bisect_right(children, key, lo=1, key=attrgetter("first_key")) - 1
         for child in children[start:]:
             yield from self._leaves_under(file, child, depth - 1, key)
 
 
-def _branches(page: bytes) -> tuple[list[bytes], list[int]]:
-    """Return the first key and the page number of each child of a branch page."""
+def _runs(pages: list[int]) -> list[range]:
+    """Join sorted pages into runs of consecutive ones."""
+    runs: list[range] = []
+    for page in pages:
+        if runs and runs[-1].stop == page and len(runs[-1]) < RUN_PAGES_MAX:
+            runs[-1] = range(runs[-1].start, page + 1)
+        else:
+            runs.append(range(page, page + 1))
+    return runs
+
+
+def _children(page: bytes) -> list[Page]:
+    """Return the children of a branch page."""
     (offsets_end,) = _PAGE.unpack_from(page)
-    first_keys = []
     children = []
     for (offset,) in struct.iter_unpack("=H", page[_PAGE.size : offsets_end]):
         low, high, key_bytes = _BRANCH_NODE.unpack_from(page, offset)
         key_start = offset + _BRANCH_NODE.size
-        first_keys.append(page[key_start : key_start + key_bytes])
-        children.append(high << 32 | low)
-    return first_keys, children
+        children.append(Page(page[key_start : key_start + key_bytes], high << 32 | low))
+    return children

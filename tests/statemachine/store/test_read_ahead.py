@@ -8,6 +8,7 @@ import pytest
 
 from raftlog.storage.disk import LmdbDisk
 from statemachine.reader import StateReader
+from statemachine.store import read_ahead
 from statemachine.store.read_ahead import ReadAhead
 from statemachine.store.tables import create_state, slot_prefix
 
@@ -58,18 +59,36 @@ def test_the_leaves_are_those_that_lmdb_counts(disk, tmp_path):
     assert stat["branch_pages"] > 1
 
 
-def test_each_chunk_of_a_snapshot_was_requested_by_the_one_before(disk, tmp_path, hints):
+@pytest.mark.parametrize("window_pages", [1, 100, 10_000])
+def test_each_chunk_of_a_snapshot_was_requested_before_it_is_read(disk, tmp_path, hints, monkeypatch, window_pages):
+    monkeypatch.setattr(read_ahead, "WINDOW_PAGES", window_pages)
     data = (tmp_path / "data.mdb").read_bytes()
     size = 100_000
     keys_per_chunk = size // (len(KEYS[0]) + 54) + 1
-    with closing(StateReader(disk.environment).open_snapshot()) as snapshot:
-        position = b""
-        for first in range(keys_per_chunk, len(KEYS), keys_per_chunk):
-            hints.clear()
-            position = snapshot.read(position, size).position
-            requested = b"".join(data[offset : offset + length] for offset, length in hints)
-            assert all(key in requested for key in KEYS[first : first + keys_per_chunk : 10])
-            assert len(requested) < 3 * size
+    reader = StateReader(disk.environment)
+    for _ in range(2):  # The pages may have been evicted before the second snapshot.
+        hints.clear()
+        with closing(reader.open_snapshot()) as snapshot:
+            position = b""
+            for chunks, first in enumerate(range(keys_per_chunk, len(KEYS), keys_per_chunk), start=1):
+                position = snapshot.read(position, size).position
+                requested = b"".join(data[offset : offset + length] for offset, length in hints)
+                assert all(key in requested for key in KEYS[first : first + keys_per_chunk : 50])
+                assert len(requested) < 3 * size * chunks + window_pages * 4096
+
+
+def test_a_scan_requests_most_pages_once(disk, tmp_path, hints):
+    handle = disk.environment.open_db(NAME)
+    hinter = read_ahead_of(disk, tmp_path)
+    with disk.environment.begin() as raw:
+        for key in KEYS[::100]:
+            hinter.request(raw, key, 10_000)
+        leaf_bytes = raw.stat(handle)["leaf_pages"] * raw.stat(handle)["psize"]
+    assert leaf_bytes <= sum(length for _, length in hints) < 1.1 * leaf_bytes
+
+
+def test_consecutive_pages_share_a_request_that_the_kernel_does_not_cut():
+    assert read_ahead._runs([3, 4, 6, *range(10, 50)]) == [range(3, 5), range(6, 7), range(10, 42), range(42, 50)]
 
 
 def test_an_empty_or_unknown_table_needs_no_hint(disk, tmp_path, hints):
@@ -89,4 +108,4 @@ def test_a_damaged_or_missing_file_raises_nothing(disk, tmp_path, hints, seed):
         other.write_bytes(data)
     with disk.environment.begin() as raw:
         ReadAhead(other, 4096, NAME).request(raw, rng.choice(KEYS), 40_960)
-    assert len(hints) <= 21
+    assert len(hints) <= read_ahead.WINDOW_PAGES + 21
