@@ -133,7 +133,7 @@ async def _running(view: ReadView, team: str | None, now_ms: int) -> tuple[dict[
     """Return the start times of the running runs by ID, and whether a limit ended the search."""
     started_ms: dict[str, int] = {}
     loaded, future_id = 0, bound_at(now_ms + 1)
-    async for row, run_id in in_turns(enumerate(view.run_index().unfinished((RunState.RUNNING,)))):
+    async for row, run_id in in_turns(enumerate(view.run_index().unfinished((RunState.RUNNING,), future_id))):
         if row == RUNNING_ROWS_MAX or loaded == RUNNING_LOADED_MAX:
             return started_ms, True
         if run_id is not None and run_id < future_id and run_id not in started_ms:

@@ -6,7 +6,7 @@ which lets the caller pause or give up.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from statemachine.dead.index import dead_run_ids
 from statemachine.model.records import RunState
@@ -53,8 +53,11 @@ class RunIndex(TableReader):
             return dead_run_ids(self._transaction, self._tables, team, before_id)
         return run_filters.run_ids_in_state(self._transaction, self._tables, state, before_id)
 
-    def unfinished(self, states: Collection[RunState]) -> Iterator[str | None]:
-        """Yield, in any order and with repeats, ids that include those of all unfinished runs in these states."""
+    def unfinished(self, states: Collection[RunState], before_id: str | None = None) -> Iterator[str | None]:
+        """Yield, in any order and with repeats, ids that include those of all unfinished runs in these states.
+
+        Runs from `before_id` on may be left out.
+        """
         names = {name for state in states for name in _TABLES_OF.get(state, ())}
         kinds = {TIMER_KINDS.get(state) for state in states}
         # A parent that only waits for its node runs is in no table. It is found through them.
@@ -70,11 +73,29 @@ class RunIndex(TableReader):
             "fan_outs",
         ):
             if name in names or needs_parents:
-                for key, value in self._transaction.cursor(db=getattr(self._tables, name)):
+                for key, value in self._rows_of(name, before_id):
                     run_id = RUN_ID_IN[name](key)
                     yield run_id if name in names and (name != "timers" or decode_timer(value).kind in kinds) else None
                     if needs_parents and run_id[13:].partition("-")[2].startswith("n"):
                         yield parent_id_of(run_id)
+
+    def _rows_of(self, name: str, before_id: str | None) -> Iterable[tuple[bytes, bytes]]:
+        if name == "claims" and before_id is not None:
+            return self._claims_before(before_id)
+        return self._transaction.cursor(db=getattr(self._tables, name))
+
+    def _claims_before(self, before_id: str) -> Iterator[tuple[bytes, bytes]]:
+        """A session's claims are in order of run ID, so one seek passes those of a whole burst that is not due yet."""
+        cursor = self._transaction.cursor(db=self._tables.claims)
+        found = cursor.first()
+        while found:
+            key = cursor.key()
+            run_id = RUN_ID_IN["claims"](key)
+            if run_id < before_id:
+                yield cursor.item()
+                found = cursor.next()
+            else:
+                found = cursor.set_range(key.removesuffix(run_id.encode()) + b"\xff")
 
     def deleted_jobs(self, team: str) -> Iterator[str | None]:
         """Yield ids that include those of the team's deleted jobs that still have a history."""

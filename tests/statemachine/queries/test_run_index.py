@@ -36,6 +36,17 @@ def test_dead_and_unfinished_runs_are_found_by_state(owned: Driver) -> None:
         assert list(index.unfinished([RunState.QUEUED])) == [manual("B", "waits")]
 
 
+def test_claims_that_are_due_later_can_be_passed_over(owned: Driver) -> None:
+    owned.open("n2")
+    owned.put("A")
+    owned.apply(*(run_now("A", f"r{number}", NOW_MS - number) for number in range(14)))
+    everything = sorted(key.decode() for key in owned.table("runs"))
+    assert {owned.run(run_id).node for run_id in everything} == {"n1", "n2"}
+    with owned.read_view() as view:
+        for count, before_id in enumerate((*everything, END)):
+            assert sorted(view.run_index().unfinished([RunState.CLAIMED], before_id)) == everything[:count]
+
+
 def test_runs_are_found_by_node_and_rare_state() -> None:
     def cancelled(nonce: str, due_ms: int) -> str:
         driver.apply(run_now("B", nonce, due_ms))
