@@ -14,6 +14,10 @@ from statemachine.model.targets import NoopTarget
 from statemachine.queries.read_view import ReadView
 
 PLANS_KEPT_MAX = 50_000
+PLANS_TURNOVER = 8
+"""A full cache is emptied once it has refused this many times its size. Evicting at once would leave no hit if a few
+more jobs take turns than fit.
+"""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -65,10 +69,11 @@ def next_tick_to_run(view: ReadView, job: Job) -> int | None:
 
 
 class PlanCache:
-    """Cache of plans by job and version. When it is full, the older half is evicted."""
+    """Cache of plans by job and version."""
 
     def __init__(self) -> None:
         self._plans: dict[str, Plan] = {}
+        self._refused = 0
 
     def plan(self, view: ReadView, job_id: str, version: int) -> Plan | None:
         """Return the plan for a job version, or None if the job was deleted or has another version."""
@@ -93,9 +98,12 @@ class PlanCache:
         return plan
 
     def _store(self, plan: Plan) -> None:
-        if plan.job.run_at_ms is not None:  # A one-off job fires once, and would only evict recurring ones.
+        if plan.job.run_at_ms is not None:  # A one-off job fires once, and would only crowd out recurring ones.
             return
-        if len(self._plans) >= PLANS_KEPT_MAX:
-            for old in list(self._plans)[: PLANS_KEPT_MAX // 2]:
-                del self._plans[old]
-        self._plans[plan.job.job_id] = plan
+        if len(self._plans) < PLANS_KEPT_MAX or plan.job.job_id in self._plans:
+            self._plans[plan.job.job_id] = plan
+            return
+        self._refused += 1
+        if self._refused >= PLANS_TURNOVER * PLANS_KEPT_MAX:
+            self._plans.clear()
+            self._refused = 0

@@ -219,7 +219,7 @@ def with_other_members(api_url: str, addresses: Iterable[str]) -> tuple[str, ...
 
 
 class AttemptBuilder:
-    """Builder of attempts from claims. Caches job definitions and evicts the least recently used first."""
+    """Builder of attempts from claims. Caches job definitions for as long as they are in use."""
 
     def __init__(
         self,
@@ -281,11 +281,18 @@ class AttemptBuilder:
             return None
         if job.has_run_values:
             return self._define(job, claim.run_id, _run_values(claim))
-        definition = self._definitions[job_id, version] = self._define(job, claim.run_id)
-        self._cached_bytes += definition.size_bytes - (0 if cached is None else cached.size_bytes)
-        while self._cached_bytes > DEFINITION_BYTES_MAX:
-            self._cached_bytes -= self._definitions.popitem(last=False)[1].size_bytes
+        definition = self._define(job, claim.run_id)
+        self._keep(definition)
         return definition
+
+    def _keep(self, definition: Definition) -> None:
+        """Cache a definition if there is room. Evicting would leave no hit if a few more jobs take turns than fit."""
+        key = definition.job.job_id, definition.job.version
+        if (outdated := self._definitions.pop(key, None)) is not None:
+            self._cached_bytes -= outdated.size_bytes
+        if self._cached_bytes + definition.size_bytes <= DEFINITION_BYTES_MAX:
+            self._definitions[key] = definition
+            self._cached_bytes += definition.size_bytes
 
     def _is_current(self, definition: Definition) -> bool:
         if definition.resolved is None:

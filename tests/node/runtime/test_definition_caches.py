@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 import tracemalloc
 
 import pytest
@@ -9,7 +10,7 @@ from msgspec.structs import replace
 
 from node.base.config import NodeConfig
 from node.cron.schedule import SCHEDULE_CACHE_SIZE, ScheduleSpec, compile_schedule
-from node.policy.plans import PlanCache
+from node.policy.plans import PLANS_TURNOVER, PlanCache
 from node.runner import assignment
 from node.runner.target_secrets import StepSecrets
 from statemachine.dispatch.dispatcher import claim_event
@@ -60,3 +61,26 @@ def test_one_off_times_do_not_evict_a_recurring_schedule() -> None:
     for second in range(SCHEDULE_CACHE_SIZE):
         compile_schedule(ScheduleSpec(run_at_ms=1_800_000_000_000 + second * 1000, tz="UTC"), "job")
     assert compile_schedule(spec, "job") is nightly
+
+
+async def test_a_few_jobs_too_many_do_not_empty_the_caches(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(assignment, "DEFINITION_BYTES_MAX", 7 * ARGS_BYTES)
+    monkeypatch.setattr("node.policy.plans.PLANS_KEPT_MAX", 3)
+    requests = [job_request(name=f"job-{number}", schedule="@every 1h", args="x" * ARGS_BYTES) for number in range(4)]
+    job_ids = [(await idle.service.jobs.create(item)).job_id for item in requests]
+    for job_id in job_ids:
+        await idle.service.jobs.run_now(job_id)
+    callbacks = assignment.MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple)
+    builder = assignment.AttemptBuilder(callbacks, StepSecrets(NO_SECRETS))
+    plans = PlanCache()
+    with idle.read_view() as view:
+        claims = [claim_event(replace(view.runs_of_job(job_id).items[0], session=1)) for job_id in job_ids]
+        for load in (
+            lambda claim: builder.build(view, claim).definition,
+            lambda claim: plans.plan(view, claim.job_id, 1),
+        ):
+            first, second = list(map(load, claims)), list(map(load, claims))
+            assert list(map(operator.is_, first, second)) == [True, True, True, False]
+        for _ in range(PLANS_TURNOVER * 3):
+            plans.plan(view, job_ids[3], 1)
+        assert plans.plan(view, job_ids[3], 1) is plans.plan(view, job_ids[3], 1)
