@@ -89,8 +89,7 @@ class Mission:
                 group.create_task(operators.watch_dashboard(ticks_s[-1]))
                 group.create_task(operators.run_commands(ticks_s))
                 back_up_s = ticks_s[self.minutes // 3] + MINUTE_S / 2
-                kill_s = ticks_s[2 * self.minutes // 3] + 0.5
-                group.create_task(operators.back_up_and_kill(back_up_s, kill_s))
+                group.create_task(operators.back_up_and_kill(back_up_s, ticks_s[2 * self.minutes // 3 :]))
             await env.receiver.wait_for(table.measured_ids, None)
             await api.call("POST", "/v1/cluster:pause", json={})
             creates[FULL_CREATES] = await self._measure_creates(env, api)

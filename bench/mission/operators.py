@@ -9,6 +9,7 @@ from itertools import count
 from bench.harness.api import Api
 from bench.harness.benchmark import Environment
 from bench.harness.commands import run_command
+from bench.harness.errors import BenchFailed
 from bench.harness.stats import Round
 from node.launcher.cluster import LocalCluster
 
@@ -16,6 +17,7 @@ DASHBOARD_PATHS = ("/v1/overview", "/v1/cluster/findings")
 DASHBOARD_EVERY_S, FORECAST_EVERY_S = 5, 30
 COMMANDS = (("status",), ("job", "list"), ("doctor",))
 COMMANDS_AFTER_TICK_S = 20
+KILL_AFTER_TICK_S = 0.5
 RESTART_TIMEOUT_S = 600.0
 NO_FORECAST, BACKUP = "times that status had no forecast", "backup (s)"
 
@@ -52,13 +54,16 @@ class Operators:
                 if command == ("status",) and output["forecast"] is None:
                     self._without_forecast += 1
 
-    async def back_up_and_kill(self, back_up_s: float, kill_s: float) -> None:
-        """Take a backup, then kill the leader and start it again. The kill waits for the backup, which it could end."""
+    async def back_up_and_kill(self, back_up_s: float, kill_ticks_s: range) -> None:
+        """Take a backup. Then kill the leader in the first of these bursts that follows it, and start it again."""
         await self._env.sleep_until(back_up_s)
         backup = self._env.directory / "mission.backup"
         _, took_s = await run_command(self._env, self._cluster, "cluster", "backup", str(backup))
         self._durations_s[BACKUP].append(took_s)
-        await self._env.sleep_until(kill_s)
+        tick_s = next((one for one in kill_ticks_s if one * 1000 > self._env.clock.wall_ms()), None)
+        if tick_s is None:
+            raise BenchFailed(f"the backup took {took_s:.0f} s, so no burst was left for killing the leader")
+        await self._env.sleep_until(tick_s + KILL_AFTER_TICK_S)
         leader = (await self._api.call("GET", "/v1/cluster"))["leader"]
         self._env.progress(f"killing the leader {leader}")
         await self._cluster.kill(leader)
