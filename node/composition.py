@@ -16,6 +16,7 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.context import NodeContext
 from node.base.encryption import SecretCipher
+from node.base.right_of_way import RightOfWay
 from node.base.s3 import S3Store
 from node.base.ulid import UlidSource
 from node.leader.delivery import Delivery, Sender
@@ -102,7 +103,8 @@ def compose(
     """Build a node. It does no background work until its runtime is run."""
     skews = ClockSkews(deps.clock, config.node)
     clock = CorrectedClock(deps.clock, skews)
-    context = NodeContext(config, deps.log, deps.reader, clock)
+    right_of_way = RightOfWay(clock.monotonic, lambda: deps.log.load)
+    context = NodeContext(config, deps.log, deps.reader, clock, right_of_way)
     backup_interval_s = None if deps.backups is None else deps.backups.interval_s
     metrics = Metrics(
         reader=deps.reader,
@@ -146,6 +148,7 @@ def compose(
             log=deps.log, reader=deps.reader, clock=clock, probe=runtime.probe, time_known_for_s=skews.known_for_s
         ),
         clock=clock,
+        right_of_way=right_of_way,
         new_id=UlidSource(wall_ms=clock.wall_ms, random_bytes=deps.random.randbytes),
         random=deps.random.random,
         random_bytes=deps.random.randbytes,

@@ -99,7 +99,7 @@ class Runtime(NodePart):
         tracer: AttemptTracer | None = None,
     ) -> None:
         super().__init__(context)
-        config, log, reader, clock = context
+        config, log, reader, clock, right_of_way = context
         self._logs = logs
         self._tzdata = tzdata
         self._other_tzdata: dict[str, str] = {}
@@ -145,6 +145,7 @@ class Runtime(NodePart):
             secrets=TargetSecrets(reader, SecretCipher(config.keys)),
             callbacks=MemberCallbacks(config, lambda: log.status.members),
             tracer=tracer,
+            right_of_way=right_of_way,
         )
         self.gateway = Gateway(
             context,
@@ -164,7 +165,7 @@ class Runtime(NodePart):
             ticker=Ticker(config, plans, monotonic=clock.monotonic, on_deferred=metrics.count_deferred_tick),
             backfills=BackfillSteps(node=config.node, monotonic=clock.monotonic),
             session=lambda: self.runner.session,
-            is_sending=lambda: self.runner.is_in_burst,
+            is_yielding=lambda: right_of_way.is_held,
         )
         self._leader = LeaderLoop(context, self.heartbeats.lagging, skews.awaits_leader)
         self._timekeeper = TimekeeperLoop(context, skews=skews, probe=self.probe)

@@ -26,6 +26,9 @@ from statemachine.model.limits import ARCHIVED_RUNS_MAX
 from statemachine.model.records import Run
 from statemachine.protocol.commands import ArchiveRuns
 
+YIELDING_LAG_MAX_S = 300.0
+"""Lag from which archiving no longer rests for a busy log, or a lasting overload would fill the database."""
+
 logger = logging.getLogger(__name__)
 
 
@@ -37,7 +40,7 @@ class Archiver(NodePart):
         self._store = store
         self._run_logs = run_logs
         self._manifest = Manifest(context, store)
-        self._scan = ArchiveScan(self._reader, self._config.archive)
+        self._scan = ArchiveScan(self._reader, self._config.archive, self._right_of_way)
         self._changing = asyncio.Lock()
         """Held while the manifest changes, and until a new file's runs are deleted, so that no merge replaces it."""
         self._caught_up_s = self._clock.monotonic()
@@ -57,6 +60,7 @@ class Archiver(NodePart):
     async def _repeat(self, action: str, step: Callable[[], Awaitable[bool]]) -> None:
         while True:
             await asyncio.sleep(self._config.archive.every_s)
+            await self._right_of_way.wait()
             try:
                 while await step():
                     pass
@@ -86,6 +90,7 @@ class Archiver(NodePart):
 
     async def _archive(self, batch: Batch) -> None:
         draft = _draft(batch.partition.keep_hours, batch.due_ms, batch.ended_ms, len(batch.items))
+        await self._right_of_way.wait()
         async with self._incoming(0) as incoming:
             await asyncio.to_thread(_write, incoming, batch)
             async with self._changing:
@@ -102,8 +107,11 @@ class Archiver(NodePart):
             await asyncio.sleep(0)
         items = [item for runs in by_job.values() for item in runs]
         for start in range(0, len(items), ARCHIVED_RUNS_MAX):
+            started_s = self._clock.monotonic()
             runs = tuple(items[start : start + ARCHIVED_RUNS_MAX])
             await self._manifest.propose(ArchiveRuns(now_ms=self._clock.wall_ms(), file=file, runs=runs))
+            if self.lag_s < YIELDING_LAG_MAX_S:
+                await self._right_of_way.rest(self._clock.monotonic() - started_s)
 
     # Expiry and compaction
 

@@ -13,6 +13,7 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from node.base.config import ArchiveSettings
+from node.base.right_of_way import RightOfWay
 from statemachine.history.archive import StoredRun
 from statemachine.history.retention import ended_ms, may_fire_again, retention_of
 from statemachine.model.history_files import DAY_MS
@@ -84,8 +85,9 @@ class ArchiveScan:
     that ended late and for backfills.
     """
 
-    def __init__(self, reader: StateReader, settings: ArchiveSettings) -> None:
+    def __init__(self, reader: StateReader, settings: ArchiveSettings, right_of_way: RightOfWay) -> None:
         self._reader = reader
+        self._right_of_way = right_of_way
         self._settings = settings
         self._recent_id: str | None = None
         self._sweep_id = ""
@@ -125,6 +127,7 @@ class ArchiveScan:
                 return None
             after_id = rows[-1].run.run_id
             await asyncio.sleep(SLICE_PAUSE_S)
+            await self._right_of_way.wait()
         return after_id
 
     def _collect(self, view: ReadView, rows: list[StoredRun], before_ms: int) -> int:

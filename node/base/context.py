@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.right_of_way import RightOfWay
 from raftlog.base.interface import Log
 from statemachine.reader import StateReader
 
@@ -17,6 +18,7 @@ class NodeContext(NamedTuple):
     log: Log
     reader: StateReader
     clock: Clock
+    right_of_way: RightOfWay
 
 
 class NodePart:
@@ -24,4 +26,4 @@ class NodePart:
 
     def __init__(self, context: NodeContext) -> None:
         self._context = context
-        self._config, self._log, self._reader, self._clock = context
+        self._config, self._log, self._reader, self._clock, self._right_of_way = context

@@ -93,6 +93,7 @@ class RetentionLoop(NodePart):
         sleep_s = SCAN_EVERY_S
         while True:
             await asyncio.sleep(sleep_s)
+            await self._right_of_way.wait()
             started_s = self._clock.monotonic()
             has_more = await self.step()
             took_s = self._clock.monotonic() - started_s

@@ -159,6 +159,7 @@ class Attempts:
         may_start: Callable[[], bool],
         secrets: SecretSource,
         missing_grant: Callable[[Job], str | None] = lambda job: None,
+        commit_id: Callable[[], object] = object,
         tracer: AttemptTracer | None = None,
     ) -> None:
         self.slots = Slots(slots, kind_slots or {})
@@ -179,7 +180,10 @@ class Attempts:
         self.secrets = StepSecrets(secrets)
         self._missing_grant = missing_grant
         self._denials: dict[GrantKey, str | None] = {}
-        """Results of `missing_grant` by team, target type and namespace, during one step."""
+        """Results of `missing_grant` by team, target type and namespace."""
+        self._commit_id = commit_id
+        self._cached_for: object = None
+        """The commit of the state from which `_denials` and `secrets` were read."""
         self.backlog = Backlog(self.slots)
         self._running: dict[ClaimKey, Running] = {}
         self._pending: dict[ClaimKey, ClaimedAttempt] = {}
@@ -255,8 +259,7 @@ class Attempts:
         While others wait, a start is reported later by the log's `lag_s`: the result may make that unnecessary.
         Return the number that left the backlog. If it is STARTS_PER_STEP, another step may start more.
         """
-        self._denials.clear()
-        self.secrets.clear()
+        self._drop_stale_reads()
         self._start_granted()
         if self._awaiting_isolation and not self._is_isolating():
             self.backlog.push(self._awaiting_isolation.pop())
@@ -274,6 +277,13 @@ class Attempts:
         self._report_delay_s = lag_s if self.backlog or self._queued else 0.0
         self._report_starts()
         return before - len(self.backlog)
+
+    def _drop_stale_reads(self) -> None:
+        """Keep grants and secrets until the state changes. With 200 teams, few starts of one step share a team."""
+        if (commit_id := self._commit_id()) != self._cached_for:
+            self._cached_for = commit_id
+            self._denials.clear()
+            self.secrets.clear()
 
     def _admit(self, attempt: ClaimedAttempt) -> None:
         if attempt.claim.losses >= ISOLATE_AFTER_LOSSES:

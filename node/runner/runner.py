@@ -20,6 +20,7 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
 from node.base.proposals import BATCH_EVERY_MS
+from node.base.right_of_way import RightOfWay
 from node.base.tasks import Wakeup
 from node.runner.assignment import AttemptBuilder, Callbacks, ClaimedAttempt
 from node.runner.attempts import STARTS_PER_STEP, Attempts
@@ -114,6 +115,7 @@ class Runner:
         secrets: SecretSource,
         callbacks: Callbacks,
         tracer: AttemptTracer | None = None,
+        right_of_way: RightOfWay | None = None,
     ) -> None:
         self._config = config
         self._log = log
@@ -128,6 +130,7 @@ class Runner:
         self._burst_starts = 0
         self._burst_until_s = float("-inf")
         self._in_burst = False
+        self._right_of_way = right_of_way or RightOfWay(clock.monotonic)
         self._on_held_response = self._on_response
         """Bound once, so that held results add no objects for the garbage collector to traverse."""
         self.leases = AttemptLeases(config, executors)
@@ -144,6 +147,7 @@ class Runner:
             may_start=self.may_start,
             secrets=secrets,
             missing_grant=self._missing_grant,
+            commit_id=source.commit_id,
             tracer=tracer,
         )
         self._builder = AttemptBuilder(
@@ -175,11 +179,6 @@ class Runner:
     def session(self) -> int | None:
         """The current session's incarnation, or None."""
         return self._keeper.incarnation
-
-    @property
-    def is_in_burst(self) -> bool:
-        """True while many due attempts are being started."""
-        return self._in_burst
 
     def may_start(self) -> bool:
         """Return whether the lease allows an attempt to start now."""
@@ -301,6 +300,7 @@ class Runner:
         if self._burst_starts >= BURST_STARTS:
             self._burst_starts, self._burst_until_s = 0, now_s + 1
         self._in_burst = now_s < self._burst_until_s and not self._keeper.shutting_down and self.may_start()
+        self._right_of_way.update(is_sending=self._in_burst)
 
     def _return_blocked(self, now_s: float) -> None:
         """Withdraw the claims that have no slot, because another node may be free. A burst fills those too.

@@ -43,3 +43,7 @@ class RunnerView(Protocol):
 
 class RunnerSource(Protocol):
     def read_view(self) -> AbstractContextManager[RunnerView]: ...
+
+    def commit_id(self) -> int:
+        """Return a number that changes whenever the state does."""
+        ...

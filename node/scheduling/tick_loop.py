@@ -47,7 +47,7 @@ class TickLoop:
         ticker: Ticker,
         backfills: BackfillSteps,
         session: Callable[[], int | None],
-        is_sending: Callable[[], bool] = bool,
+        is_yielding: Callable[[], bool] = bool,
     ) -> None:
         self._config = config
         self._log = log
@@ -56,7 +56,7 @@ class TickLoop:
         self._ticker = ticker
         self._backfills = backfills
         self._session = session
-        self._is_sending = is_sending
+        self._is_yielding = is_yielding
         self._deadlines = DeadlineWatch()
         self._events: list[TickerEvent] = []
         self._wakeup = Wakeup()
@@ -99,7 +99,7 @@ class TickLoop:
             self._read_owned(view)
             self._ticker.scheduling = view.scheduling()
             self._ticker.load, self._ticker.has_quorum = self._log.load, self._log.status.quorum
-            self._ticker.is_sending = self._is_sending()
+            self._ticker.is_yielding = self._is_yielding()
             self._ticker.expires_leases = self._deadlines.expires_leases = self._has_stable_leader()
             step = self._ticker.step(self._clock.wall_ms(), view, self._owned, events)
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)

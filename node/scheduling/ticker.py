@@ -51,8 +51,6 @@ FIRES_MAX = 3
 """Full Fires in flight, unless the load allows fewer. A renewal may wait for those of all nodes: 0.15 s of CPU."""
 TURNS_WITHIN_MS = 2_500
 """Time before the earliest queued tick from which teams take turns: half of the default look-ahead."""
-YIELD_MAX_MS = 10_000
-"""Time for which a later burst waits while this node starts a due one. One team could keep the node busy for ever."""
 RUN_COST_S = 0.000_05
 """Seconds of computation that use up as much of a team's turn as creating one run."""
 RECHECK_EACH_MS = 2
@@ -132,10 +130,8 @@ class Ticker:
         self.load = Load()
         """The load, which the caller sets before each step."""
         self.has_quorum = True
-        self.is_sending = False
-        """True while this node is starting a burst. The caller sets it before each step."""
-        self._not_sending_ms = 0
-        self._is_yielding = False
+        self.is_yielding = False
+        """True while later bursts must wait for the calls of a due one. The caller sets it before each step."""
         self.expires_leases = True
         """False while targets may not have been able to report. The caller sets it before each step."""
         self._rewind_ms: int | None = None
@@ -193,9 +189,6 @@ class Ticker:
             # This clock is wrong or the state predates an outage. The cluster would reject any command.
             return TickerStep(fires=(), releases=(), wake_ms=None, more=False)
         self._past_ms = now_ms if clock_ms is None else min(now_ms, clock_ms)
-        if not self.is_sending:
-            self._not_sending_ms = now_ms
-        self._is_yielding = self.is_sending and 0 <= now_ms - self._not_sending_ms < YIELD_MAX_MS
         self._maybe_rescan(now_ms)
         firing = owned if self.scheduling.pause is None else {}
         fires = self._fires(now_ms, view, firing)
@@ -204,7 +197,7 @@ class Ticker:
         # Without a quorum, a Release would commit late, but with a time that makes it look punctual.
         releasing = owned if self.has_quorum else {}
         releases, wake_ms = self._releases.step(now_ms, view, releasing, self._catching_up, self.load)
-        is_reading = not self._read_all or (self._is_reading_burst and not self._is_yielding)
+        is_reading = not self._read_all or (self._is_reading_burst and not self.is_yielding)
         can_fire = self._has_tick_to_fire() and self._may_fire()
         more = bool(firing) and (is_reading or can_fire)
         return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more)
@@ -213,7 +206,7 @@ class Ticker:
         """Firing a later burst would take most of the CPU from the calls of the one that is due."""
         if not self._queue:
             return False
-        return not self._is_yielding or self._queue.earliest().due_ms <= self._look_ahead.horizon_ms
+        return not self.is_yielding or self._queue.earliest().due_ms <= self._look_ahead.horizon_ms
 
     def _may_fire(self) -> bool:
         """Count records instead of commands, because a node that is short of CPU time fills less of a Fire per step."""
@@ -315,7 +308,7 @@ class Ticker:
         if self._pending:
             self._revisit(now_ms, view)
         self._scan(now_ms, horizon_ms, view, owned)
-        if not self._is_yielding:
+        if not self.is_yielding:
             self._scan_bursts(view, owned)
         self._has_backlog = bool(self._queue) and view.outstanding_runs() >= BACKLOG_RUNS
         fires: list[Fire] = []

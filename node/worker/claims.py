@@ -101,6 +101,9 @@ class Claims:
     def read_view(self) -> AbstractContextManager[Claims]:
         return nullcontext(self)
 
+    def commit_id(self) -> int:
+        return self._version
+
     def applied_index(self) -> int:
         """Return the number of updates so far, which orders events and reads as a log index does."""
         return self._version

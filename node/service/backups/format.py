@@ -11,7 +11,6 @@ copy of each, in a folder next to them. Run logs are not included; they are in t
 
 from __future__ import annotations
 
-import asyncio
 import os
 import re
 import shutil
@@ -30,6 +29,7 @@ from node.archive.folder import FOLDER_NAME, ArchiveFolder
 from node.base.clock import Clock, rfc3339
 from node.base.config import StorageSettings
 from node.base.keyring import NO_FINGERPRINT
+from node.base.right_of_way import RightOfWay
 from node.interface.errors import Overloaded
 from raftlog.base.interface import LogStatus
 from raftlog.offline import STORAGE_ERRORS
@@ -112,9 +112,10 @@ def read_header(first_part: bytes) -> BackupHeader:
 class Backups:
     """The backups that one node streams, one at a time."""
 
-    def __init__(self, *, clock: Clock, settings: StorageSettings = ()) -> None:
+    def __init__(self, *, clock: Clock, right_of_way: RightOfWay, settings: StorageSettings = ()) -> None:
         self._settings = settings
         self._clock = clock
+        self._right_of_way = right_of_way
         self._in_progress = False
 
     async def stream(self, reader: StateReader, status: LogStatus) -> AsyncGenerator[bytes]:
@@ -127,12 +128,15 @@ class Backups:
         self._in_progress = True
         snapshot = reader.open_snapshot()
         try:
-            until_s = self._clock.monotonic() + BACKUP_S_MAX
+            resumed_s = self._clock.monotonic()
+            until_s = resumed_s + BACKUP_S_MAX
             for part in backup_parts(snapshot, status.cluster_id, status.term, self._clock.wall_ms(), self._settings):
-                if self._clock.monotonic() > until_s:
+                read_s = self._clock.monotonic()
+                if read_s > until_s:
                     raise TimeoutError(f"the backup took longer than {BACKUP_S_MAX:g} s")
                 yield part
-                await asyncio.sleep(0)
+                await self._right_of_way.rest(read_s - resumed_s)
+                resumed_s = self._clock.monotonic()
         finally:
             snapshot.close()
             self._in_progress = False

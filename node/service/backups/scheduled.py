@@ -52,7 +52,7 @@ class ScheduledBackups(BaseService):
         self._log = deps.log
         self._schedule = schedule
         self._store = schedule.store
-        self._backups = Backups(clock=deps.clock, settings=deps.storage_settings)
+        self._backups = Backups(clock=deps.clock, right_of_way=deps.right_of_way, settings=deps.storage_settings)
         self._bytes = 0
 
     async def run(self) -> None:

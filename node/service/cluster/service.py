@@ -74,7 +74,7 @@ class Cluster(BaseService):
         self._archive = archive
         self._set_draining = set_draining
         self._drain_worker = drain_worker
-        self._backups = Backups(clock=deps.clock, settings=deps.storage_settings)
+        self._backups = Backups(clock=deps.clock, right_of_way=deps.right_of_way, settings=deps.storage_settings)
         self.ready = not_ready
         """Return None if this node reaches a quorum and is scheduling, otherwise the reason why not."""
         self.metrics_text = metrics_text

@@ -10,6 +10,7 @@ from node.archive.store import ArchiveStore
 from node.base.clock import Clock
 from node.base.config import StorageSettings
 from node.base.keyring import KeyStore
+from node.base.right_of_way import RightOfWay
 from node.service.core.proposer import Proposer
 from node.service.core.reads import Reads
 from raftlog.base.interface import Log
@@ -37,6 +38,7 @@ class Dependencies:
     archive: ArchiveStore
     alerts: AlertSender
     clock: Clock
+    right_of_way: RightOfWay
     new_id: Callable[[], str]
     random: Callable[[], float]
     random_bytes: Callable[[int], bytes]

@@ -8,6 +8,7 @@ from collections import Counter
 import pytest
 
 from node.base.context import NodeContext
+from node.base.right_of_way import RightOfWay
 from node.leader.loop import LeaderLoop
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Role
@@ -145,7 +146,10 @@ async def test_leader_proposes_nothing_at_a_guessed_time(idle: LiveNode) -> None
     idle.log.apply([open_session("n1")])
     index = idle.log.index
     is_guessed = True
-    loop = LeaderLoop(NodeContext(CONFIG, idle.log, idle.reader, idle.clock), is_time_guessed=lambda: is_guessed)
+    loop = LeaderLoop(
+        NodeContext(CONFIG, idle.log, idle.reader, idle.clock, RightOfWay(idle.clock.monotonic)),
+        is_time_guessed=lambda: is_guessed,
+    )
     await run_step(loop)
     assert idle.log.index == index
     is_guessed = False

@@ -15,6 +15,7 @@ from horae.cli.cluster.rotation import promote, remove, stage
 from node.base.context import NodeContext
 from node.base.encryption import SecretCipher
 from node.base.keyring import Keyring, KeyStore
+from node.base.right_of_way import RightOfWay
 from node.interface.errors import Unavailable
 from node.leader.reencryption import ReencryptionLoop
 from node.service.secrets import SecretRequest
@@ -47,7 +48,10 @@ async def node(tmp_path: Path, keys: KeyStore) -> AsyncIterator[LiveNode]:
 
 def new_loop(node: LiveNode, keys: KeyStore) -> ReencryptionLoop:
     config = replace(CONFIG, keys=keys)
-    return ReencryptionLoop(NodeContext(config, node.log, node.reader, node.clock), random_bytes=os.urandom)
+    return ReencryptionLoop(
+        NodeContext(config, node.log, node.reader, node.clock, RightOfWay(node.clock.monotonic)),
+        random_bytes=os.urandom,
+    )
 
 
 def counts(node: LiveNode) -> dict[str, int]:

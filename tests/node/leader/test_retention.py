@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from node.base.context import NodeContext
+from node.base.right_of_way import RightOfWay
 from node.leader.retention import JOB_COST, STEP_COST_MAX, RetentionLoop, RetentionScan
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Role
@@ -118,7 +119,7 @@ def test_nothing_is_pruned_without_a_cluster_clock() -> None:
 
 def loop_of(idle: LiveNode) -> RetentionLoop:
     config = replace(CONFIG, runs_keep_days=0.0001)
-    return RetentionLoop(NodeContext(config, idle.log, idle.reader, idle.clock))
+    return RetentionLoop(NodeContext(config, idle.log, idle.reader, idle.clock, RightOfWay(idle.clock.monotonic)))
 
 
 async def scan_all(loop: RetentionLoop) -> None:

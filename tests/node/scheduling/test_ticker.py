@@ -20,7 +20,6 @@ from node.scheduling.releases import ReleaseResult
 from node.scheduling.ticker import (
     BACKLOG_RUNS,
     FIRES_MAX,
-    YIELD_MAX_MS,
     BucketsReassigned,
     DueAdded,
     FireResult,
@@ -360,19 +359,18 @@ def test_a_burst_is_fired_in_order_of_job_id_and_yields_to_earlier_ticks() -> No
     assert items_of(one.step(BEGIN_MS, state, owned, apply_fires(state, step)))[0] == ("ordinary", BEGIN_MS + 5_000)
 
 
-@pytest.mark.parametrize(("is_sending", "after_ms"), [(False, 1000), (True, YIELD_MAX_MS)])
-def test_a_later_burst_waits_for_a_while_if_the_node_is_sending(is_sending: bool, after_ms: int) -> None:
+def test_a_later_burst_waits_while_the_node_yields_to_a_due_one() -> None:
     state, one = State(), ticker()
     one._look_ahead.rate.observe(0, 10_000)
     for number in range(3000):
         state.add(job_of(f"j{number:05}", "@every 1h"), BEGIN_MS + 20_000)
     events = apply_fires(state, one.step(BEGIN_MS, state, OWNED))
     state.add(job_of("ordinary", "@every 1h"), BEGIN_MS + 5_000)
-    one.is_sending = True
+    one.is_yielding = True
     step = one.step(BEGIN_MS, state, OWNED, events)
     assert (items_of(step), step.more) == ([("ordinary", BEGIN_MS + 5_000)], False)
-    one.is_sending = is_sending
-    assert one.step(BEGIN_MS + after_ms, state, OWNED, apply_fires(state, step)).fires
+    one.is_yielding = False
+    assert one.step(BEGIN_MS + 1000, state, OWNED, apply_fires(state, step)).fires
 
 
 class Outages(RuleBasedStateMachine):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from node.base.context import NodeContext
+from node.base.right_of_way import RightOfWay
 from node.leader.loop import LeaderLoop
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import AttemptOutcome, Job
@@ -36,7 +37,7 @@ def open_session(
 
 
 def loop_of(idle: LiveNode) -> LeaderLoop:
-    return LeaderLoop(NodeContext(CONFIG, idle.log, idle.reader, idle.clock))
+    return LeaderLoop(NodeContext(CONFIG, idle.log, idle.reader, idle.clock, RightOfWay(idle.clock.monotonic)))
 
 
 async def run_step(loop: LeaderLoop) -> None:

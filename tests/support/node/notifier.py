@@ -11,6 +11,7 @@ from node.alerts.sender import AlertSender
 from node.archive.peers import ArchivePeers
 from node.base.config import NodeConfig
 from node.base.context import NodeContext
+from node.base.right_of_way import RightOfWay
 from node.leader.delivery import Delivery
 from node.leader.log_tails import LogTails
 from node.leader.notifier import Notifier
@@ -45,12 +46,14 @@ def loop_of(
 ) -> Notifier:
     tails = LogTails(config.node, idle.node.runtime._logs, ArchivePeers(None, config.keys, idle.reader))
     delivery = Delivery(
-        NodeContext(config, idle.log, idle.reader, idle.clock),
+        NodeContext(config, idle.log, idle.reader, idle.clock, RightOfWay(idle.clock.monotonic)),
         sender=receiver,
         alerts=alerts or AlertSender(),
         tails=tails,
     )
-    return Notifier(NodeContext(config, idle.log, idle.reader, idle.clock), delivery=delivery)
+    return Notifier(
+        NodeContext(config, idle.log, idle.reader, idle.clock, RightOfWay(idle.clock.monotonic)), delivery=delivery
+    )
 
 
 async def run_step(loop: Notifier) -> None:

@@ -1,0 +1,58 @@
+"""Let runs go before the work that can wait, such as archiving, a backup or firing a later burst.
+
+That work shares the event loop, the log and often the cores with the runs. Once runs are late, teams take turns, and
+each run writes more pages. A cluster that has been pushed that far needs all of its capacity to catch up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from math import inf
+
+from raftlog.base.load import BATCHES_MAX, Load
+
+HOLD_MAX_S = 10.0
+"""The longest time for which other work is held. One team could keep the node busy for ever."""
+REST_RATIO_MAX = 5
+"""Ratio of rest to work while the log is fully loaded. A backup of ten million jobs must still end within its limit."""
+
+
+class RightOfWay:
+    """The pace of one node's other work.
+
+    It is *held* while the node sends a burst. It is then free for as long, so holds take at most half of its time.
+    """
+
+    def __init__(self, monotonic: Callable[[], float], load: Callable[[], Load] = Load) -> None:
+        self._monotonic = monotonic
+        self._load = load
+        self._is_free = asyncio.Event()
+        self._is_free.set()
+        self._held_from_s = self._free_until_s = -inf
+
+    @property
+    def is_held(self) -> bool:
+        return not self._is_free.is_set()
+
+    def update(self, *, is_sending: bool) -> None:
+        """Note whether the node is starting a burst. The runner calls this in each of its steps."""
+        now_s = self._monotonic()
+        held_s = now_s - self._held_from_s
+        if self.is_held:
+            if not is_sending or held_s >= HOLD_MAX_S:
+                self._is_free.set()
+                self._free_until_s = now_s + held_s
+        elif is_sending and now_s >= self._free_until_s:
+            self._is_free.clear()
+            self._held_from_s = now_s
+
+    async def wait(self) -> None:
+        """Return as soon as other work may run. Call this between two small steps of that work."""
+        await self._is_free.wait()
+
+    async def rest(self, worked_s: float) -> None:
+        """Like `wait`, but first sleep in proportion to the last step and to the load of the log."""
+        busy_share = (BATCHES_MAX - self._load().batches()) / (BATCHES_MAX - 1)
+        await asyncio.sleep(worked_s * REST_RATIO_MAX * busy_share)
+        await self.wait()
