@@ -6,6 +6,7 @@ import asyncio
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
+from math import inf
 from pathlib import Path
 
 import pytest
@@ -19,6 +20,7 @@ from node.archive.parquet.files import read_runs
 from node.archive.replica import SCRUB_EVERY_S
 from node.archive.store import ArchiveStore, open_archive_bucket
 from node.base.keyring import Keyring
+from node.base.right_of_way import RightOfWay
 from node.interface.errors import Conflict
 from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
 from node.service.backups.stores import FolderBackupStore
@@ -352,3 +354,19 @@ async def test_file_that_s3_has_lost_spreads_from_one_member(
         await replica.step()
         assert replica.status.files_missing == 0
         assert [paths_on(node) for node in nodes] == [{file.path}] * 3
+
+
+@pytest.mark.parametrize(("lag_max_s", "rests"), [(inf, 1), (0, 0)])
+async def test_archiving_gives_way_to_runs_unless_it_is_far_behind(
+    backend: Backend, monkeypatch: pytest.MonkeyPatch, lag_max_s: float, rests: int
+) -> None:
+    rested = []
+
+    async def rest(_: RightOfWay, worked_s: float) -> None:
+        rested.append(worked_s)
+
+    monkeypatch.setattr(RightOfWay, "rest", rest)
+    monkeypatch.setattr("node.archive.archiver.YIELDING_LAG_MAX_S", lag_max_s)
+    run_ids = await archive_runs(backend, count=3)
+    assert archived_ids(backend) == sorted(run_ids)
+    assert len(rested) == rests

@@ -99,6 +99,17 @@ def test_results_are_held_until_the_burst_has_been_sent(cluster: MemoryCluster) 
     assert succeeded(cluster) == 30
 
 
+@pytest.mark.parametrize(("starts_s", "ends_s"), [(DUE_S - 2, DUE_S - 2), (DUE_S + 1, DUE_S + 3)])
+def test_a_backup_waits_until_the_burst_has_been_sent(cluster: MemoryCluster, starts_s: int, ends_s: int) -> None:
+    async def back_up(service: Any) -> float:
+        assert [part async for part in service.cluster.backup()]
+        return cluster.now_s
+
+    create(cluster, 30, url="http://target/400")
+    run_until(cluster, starts_s)
+    assert ends_s <= cluster.call(back_up) < ends_s + 1
+
+
 def test_results_are_held_for_a_limited_time(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner, "BURST_HOLD_MS", 2000)
     create(cluster, 60)  # 4 s of calls for each node
