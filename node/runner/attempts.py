@@ -542,11 +542,11 @@ class Attempts:
         return was_queued
 
     def may_send(self, running: Running) -> bool:
-        """Start a queued call, unless its lease or deadline has run out. It then waits in the backlog again."""
+        """Start a queued call, unless it could not be started as it is now. It then waits in the backlog again."""
         attempt, now_ms = running.attempt, self._clock.wall_ms()
         if not self._dequeue(attempt):
             return True
-        if _is_late(attempt, now_ms) or not self._may_start():
+        if _is_late(attempt, now_ms) or not self._may_start() or self._has_lost_access(running):
             self._remove(running, None)
             self.take([attempt])
             return False
@@ -555,6 +555,13 @@ class Attempts:
             running.span.set_queue_delay(now_ms - attempt.claim.release_ms)
         self._unreported[attempt.key] = self._clock.monotonic() + self._start_report_after_s
         return True
+
+    def _has_lost_access(self, running: Running) -> bool:
+        """Return whether a grant was revoked, or a secret has changed, since the call was given to its executor."""
+        self._drop_stale_reads()
+        if self._denial(running.attempt) is not None:
+            return True
+        return running.secrets is not None and not self.secrets.is_current(running.attempt.team, running.secrets)
 
     def crash(self, running: Running, error: Exception) -> None:
         if self._running.get(running.attempt.key) is running:

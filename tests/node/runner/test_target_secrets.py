@@ -17,12 +17,14 @@ from aiohttp.test_utils import TestServer
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.owner import Owner
+from executor.http.connector import Connector
 from executor.registry import build_executors
 from node.base.encryption import SecretCipher
 from node.base.keyring import Keyring, KeyStore
 from node.interface.runs import Completion
 from node.runner.target_secrets import SecretMissing, TargetSecrets
 from node.service.secrets import SecretRequest
+from node.service.teams import TeamRequest
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Run, RunState, Secret
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, Target
@@ -196,6 +198,36 @@ async def test_each_attempt_gets_the_current_value(node: LiveNode, sink: Sink) -
         run = await start_run(node, HttpTarget(url=sink.url, body="${secret:key}"), idempotency_key="k")
         await node.wait_for_run(run, RunState.SUCCEEDED)
     assert [body.decode() for _, body in sink.seen] == [VALUE, "another one"]
+
+
+CHANGES = {
+    "rotated": (lambda service: service.secrets.put("key", SecretRequest(value="new value")), ["new value"], ""),
+    "deleted": (lambda service: service.secrets.delete("key"), [], "has no secret key"),
+    "revoked": (lambda service: service.teams.put("default", TeamRequest(target_types=("noop",))), [], "may not use"),
+    "unrelated": (lambda service: service.secrets.put("other", SecretRequest(value="new value")), [VALUE], ""),
+}
+
+
+@pytest.mark.parametrize(("change", "bodies", "detail"), CHANGES.values(), ids=CHANGES)
+async def test_a_call_that_waits_for_a_connection_follows_a_change(
+    node: LiveNode, sink: Sink, monkeypatch: pytest.MonkeyPatch, change: Any, bodies: list[str], detail: str
+) -> None:
+    is_connecting, may_connect, connect = asyncio.Event(), asyncio.Event(), Connector.open
+
+    async def connect_late(*arguments: Any) -> Any:
+        is_connecting.set()
+        await may_connect.wait()
+        return await connect(*arguments)
+
+    monkeypatch.setattr(Connector, "open", connect_late)
+    await node.service.secrets.put("key", SecretRequest(value=VALUE))
+    run = await start_run(node, HttpTarget(url=sink.url, body="${secret:key}"))
+    await is_connecting.wait()
+    await change(node.service)
+    may_connect.set()
+    [attempt] = (await node.wait_for_run(run, RunState.SUCCEEDED if bodies else RunState.DEAD)).attempts
+    assert [body.decode() for _, body in sink.seen] == bodies
+    assert detail in (attempt.detail or "")
 
 
 @pytest.mark.parametrize(
