@@ -97,7 +97,9 @@ def _write_state(database: Path, jobs: Iterable[Job], add_history: AddHistory | 
         machine = Machine(disk.environment)
         with machine.begin(write=True) as state:
             write_version(state, state.tables, VERSION_MAX, index=0)
-        creates, index = (PutJob(now_ms=job.created_ms, job=job) for job in jobs), 0
+        creates = (PutJob(now_ms=job.created_ms, job=job) for job in jobs)
+        index = 1  # A new log begins with an empty entry, and a restored state must be past it.
+        machine.apply(disk.transaction, index=index, proposal=None)
         while batch := tuple(islice(creates, CREATED_JOBS_MAX)):
             index += 1
             command = encode_command(CreateJobs(now_ms=batch[-1].now_ms, creates=batch))

@@ -37,9 +37,10 @@ SETTLE_S = 20
 START_TIMEOUT_S = 600.0
 FIRST_P99, WORST_P99 = "start delay p99, first minute (s)", "start delay p99, worst minute (s)"
 MEDIAN_P99 = "start delay p99, median minute (s)"
-EMPTY_CREATES = "creates per second, empty table"
-FULL_CREATES = "creates per second, full table"
-WRITTEN, READ = "written per run and member (KB)", "read per run and member (KB)"
+EMPTY_CREATES = "bulk creates per s, empty table"
+FULL_CREATES = "bulk creates per s, full table"
+WRITTEN = "disk writes per run and member (KB)"
+READ = "disk reads per run and member (KB)"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -56,6 +57,10 @@ class Mission:
     minutes: int = 30
     teams: int = 200
     creates: int = 100_000
+
+    def __post_init__(self) -> None:
+        if not 2 <= self.minutes <= MINUTES_MAX:
+            raise ValueError(f"minutes must be from 2 to {MINUTES_MAX}: the backup and the kill each need one")
 
     @property
     def description(self) -> str:

@@ -62,7 +62,7 @@ class Operators:
         self._durations_s[BACKUP].append(took_s)
         tick_s = next((one for one in kill_ticks_s if one * 1000 > self._env.clock.wall_ms()), None)
         if tick_s is None:
-            raise BenchFailed(f"the backup took {took_s:.0f} s, so no burst was left for killing the leader")
+            raise BenchFailed(f"the backup took {took_s:.0f} s, and left no burst for the leader's kill; raise minutes")
         await self._env.sleep_until(tick_s + KILL_AFTER_TICK_S)
         leader = (await self._api.call("GET", "/v1/cluster"))["leader"]
         self._env.progress(f"killing the leader {leader}")

@@ -78,7 +78,7 @@ SECTIONS = {
         "completion": LazyCommand("horae.cli.commands.completion", "Print a shell completion script."),
     },
     "Testing Horae": {
-        "bench": LazyCommand("horae.cli.tools.bench", "Benchmark a temporary three-node cluster."),
+        "bench": LazyCommand("horae.cli.tools.bench", "Benchmark a temporary cluster, by default of three nodes."),
         "chaos": LazyCommand("horae.cli.tools.chaos", "Run fault-injection tests on a temporary cluster."),
     },
 }

@@ -23,7 +23,8 @@ FAULTS = (*DELIVERY_ERRORS, MISSING, REFUSED, KEPT, LEASES_LOST, EXPIRED, ELECTI
 P99, CREATES = "p99 {start delay p99 (s)} s", "{creates per s} per second"
 WORKLOADS = {
     "mission": "p99 {start delay p99, median minute (s)} s in the median minute, and "
-    "{start delay p99, worst minute (s)} s in the worst. A member writes {written per run and member (KB)} KB per run",
+    "{start delay p99, worst minute (s)} s in the worst. "
+    "A member writes {disk writes per run and member (KB)} KB per run",
     "realistic": P99,
     "realistic-teams": P99,
     "burst-100k": P99,

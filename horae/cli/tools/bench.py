@@ -71,7 +71,7 @@ def bench(
     seed: int | None,
     program: str | None,
 ) -> None:
-    """Benchmark a temporary three-node cluster.
+    """Benchmark a temporary cluster, by default of three nodes.
 
     The default benchmark is `realistic`, a burst of HTTPS callbacks with secrets. `main` selects the short benchmarks,
     and `all` every one. Callbacks are timed at nginx, which must be installed. The exit code is 1 if a benchmark could

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,10 +13,14 @@ from bench.burst import Burst
 from bench.catalog import MAIN
 from bench.harness.receiver import DUPLICATED, MISSING
 from bench.large_table.benchmark import REJOIN, LargeTable
+from bench.large_table.generate import generate_cluster
 from bench.mission.benchmark import Mission
 from bench.mission.operators import BACKUP, NO_FORECAST
 from bench.results import load_results
-from bench.run import run_benchmark
+from bench.run import configure, run_benchmark
+from node.base.clock import SystemClock
+from raftlog.process import database_path
+from statemachine.reader import StateReader
 from tests.support.programs import program
 
 
@@ -65,3 +70,15 @@ async def test_mission_misses_no_tick_through_a_backup_and_a_leader_kill(tmp_pat
     result = await run_benchmark(benchmark, print, directory=tmp_path, bare_requests=50)
     assert (result.error, result.median(MISSING), result.median(DUPLICATED)) == (None, 0, 0)
     assert (result.median(NO_FORECAST), BACKUP in result.figures) == (0, True)
+
+
+@pytest.mark.parametrize("minutes", ["1", "721"])
+def test_a_mission_that_cannot_finish_is_refused_at_once(minutes: str) -> None:
+    with pytest.raises(ValueError, match="minutes must be from 2 to 720"):
+        configure({"mission": Mission()}, {"minutes": minutes})
+
+
+def test_a_table_of_one_batch_can_be_generated(tmp_path: Path) -> None:
+    generate_cluster(tmp_path / "cluster", 3, SystemClock(), print)
+    with closing(StateReader(str(database_path(tmp_path / "cluster/n3")))) as reader, reader.read_view() as view:
+        assert view.counters().jobs == 3
