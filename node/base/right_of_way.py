@@ -29,7 +29,8 @@ class RightOfWay:
         self._load = load
         self._is_free = asyncio.Event()
         self._is_free.set()
-        self._held_from_s = self._free_until_s = -inf
+        self._held_from_s = -inf
+        self._free_until_s = -inf
 
     @property
     def is_held(self) -> bool:

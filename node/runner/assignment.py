@@ -22,7 +22,7 @@ from node.base.config import NodeConfig
 from node.cron.schedule import InvalidSchedule, compile_schedule
 from node.policy.timeline import spec_of
 from node.runner.concurrency_limit import ConcurrencyLimit
-from node.runner.target_secrets import ResolvedTarget, SecretMissing, StepSecrets
+from node.runner.target_secrets import CachedSecrets, ResolvedTarget, SecretMissing
 from node.runner.timers import ClaimKey
 from node.runner.view import RunnerView
 from statemachine.model.job_spec import Notify, concurrency_limit
@@ -224,7 +224,7 @@ class AttemptBuilder:
     def __init__(
         self,
         callbacks: Callbacks,
-        secrets: StepSecrets,
+        secrets: CachedSecrets,
         *,
         executors: Mapping[str, Executor] | None = None,
         drift_fraction: float = 0.0,

@@ -49,7 +49,7 @@ from node.runner.assignment import ClaimedAttempt
 from node.runner.backlog import Backlog, Slots
 from node.runner.buffered_log import AttemptLogs, BufferedLog
 from node.runner.outcomes import INTERNAL_ERROR
-from node.runner.target_secrets import ResolvedTarget, SecretMissing, SecretSource, StepSecrets
+from node.runner.target_secrets import CachedSecrets, ResolvedTarget, SecretMissing, SecretSource
 from node.runner.timers import ClaimKey
 from statemachine.access.grants import GrantKey, grant_key
 from statemachine.model.limits import LOSSES_MAX
@@ -159,7 +159,7 @@ class Attempts:
         may_start: Callable[[], bool],
         secrets: SecretSource,
         missing_grant: Callable[[Job], str | None] = lambda job: None,
-        commit_id: Callable[[], object] = object,
+        commit_id: Callable[[], int],
         tracer: AttemptTracer | None = None,
     ) -> None:
         self.slots = Slots(slots, kind_slots or {})
@@ -177,12 +177,12 @@ class Attempts:
         self._response_bytes: dict[str, int] = {}
         self._may_start = may_start
         self._tracer = tracer
-        self.secrets = StepSecrets(secrets)
+        self.secrets = CachedSecrets(secrets)
         self._missing_grant = missing_grant
         self._denials: dict[GrantKey, str | None] = {}
         """Results of `missing_grant` by team, target type and namespace."""
         self._commit_id = commit_id
-        self._cached_for: object = None
+        self._read_at_commit: int | None = None
         """The commit of the state from which `_denials` and `secrets` were read."""
         self.backlog = Backlog(self.slots)
         self._running: dict[ClaimKey, Running] = {}
@@ -280,8 +280,8 @@ class Attempts:
 
     def _drop_stale_reads(self) -> None:
         """Keep grants and secrets until the state changes. With 200 teams, few starts of one step share a team."""
-        if (commit_id := self._commit_id()) != self._cached_for:
-            self._cached_for = commit_id
+        if (commit_id := self._commit_id()) != self._read_at_commit:
+            self._read_at_commit = commit_id
             self._denials.clear()
             self.secrets.clear()
 

@@ -72,7 +72,7 @@ def resolve_target(
     return ResolvedTarget(target=expanded, names=tuple(values), masks=Masks.of(one.text for one in values.values()))
 
 
-class StepSecrets:
+class CachedSecrets:
     """Resolver that reads each secret once between two calls of `clear`, which is once for many attempts."""
 
     def __init__(self, source: SecretSource) -> None:

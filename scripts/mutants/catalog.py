@@ -518,7 +518,7 @@ MUTANTS: dict[str, Mutant] = {
         FUZZ,
     ),
     "updated-secret-is-not-used": Mutant(
-        "node.runner.target_secrets:StepSecrets.clear", "        self._values.clear()\n", "", FUZZ
+        "node.runner.target_secrets:CachedSecrets.clear", "        self._values.clear()\n", "", FUZZ
     ),
     "redirect-to-another-port-keeps-headers": Mutant(
         "executor.http.redirects:redirected", "not is_same_origin(url, call.url)", "url.host != call.url.host", FUZZ

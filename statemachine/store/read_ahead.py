@@ -22,7 +22,7 @@ from typing import Any, BinaryIO, NamedTuple
 
 WINDOW_PAGES = 512
 """Pages that are requested together. Finding them means reading the tree from its root."""
-RUN_PAGES_MAX = 32
+REQUEST_PAGES_MAX = 32
 """Pages in one request. Linux ignores what exceeds the readahead size of the device, which is 128 KiB by default."""
 DEPTH_MAX = 32
 """The greatest depth of a tree that LMDB supports."""
@@ -34,6 +34,7 @@ _PAGE = struct.Struct("=12xH2x")
 _BRANCH_NODE = struct.Struct("=IHH")
 """The header of an `MDB_node` on a little-endian machine: its child page in two parts, and the length of its key."""
 _AFTER_ALL = b"\xff" * 512
+"""Longer than the longest key of LMDB."""
 
 
 class Page(NamedTuple):
@@ -65,9 +66,9 @@ class ReadAhead:
             leaves = list(islice(self.leaves(file, transaction, after), WINDOW_PAGES + needed))
             is_last_window = len(leaves) <= WINDOW_PAGES
             self._covered_until = _AFTER_ALL if is_last_window else leaves[WINDOW_PAGES].first_key
-            for run in _runs(sorted(leaf.page for leaf in leaves)):
-                offset = run.start * self._page_bytes
-                os.posix_fadvise(file.fileno(), offset, len(run) * self._page_bytes, os.POSIX_FADV_WILLNEED)
+            for pages in _ranges(sorted(leaf.page for leaf in leaves)):
+                offset = pages.start * self._page_bytes
+                os.posix_fadvise(file.fileno(), offset, len(pages) * self._page_bytes, os.POSIX_FADV_WILLNEED)
 
     def leaves(self, file: BinaryIO, transaction: Any, key: bytes) -> Iterator[Page]:
         """Yield the leaf pages from the one for `key` on, as of the transaction's start."""
@@ -87,15 +88,16 @@ class ReadAhead:
             yield from self._leaves_under(file, child, depth - 1, key)
 
 
-def _runs(pages: list[int]) -> list[range]:
-    """Join sorted pages into runs of consecutive ones."""
-    runs: list[range] = []
+def _ranges(pages: list[int]) -> list[range]:
+    """Join sorted pages into ranges of consecutive ones."""
+    ranges: list[range] = []
     for page in pages:
-        if runs and runs[-1].stop == page and len(runs[-1]) < RUN_PAGES_MAX:
-            runs[-1] = range(runs[-1].start, page + 1)
+        follows_last = bool(ranges) and ranges[-1].stop == page
+        if follows_last and len(ranges[-1]) < REQUEST_PAGES_MAX:
+            ranges[-1] = range(ranges[-1].start, page + 1)
         else:
-            runs.append(range(page, page + 1))
-    return runs
+            ranges.append(range(page, page + 1))
+    return ranges
 
 
 def _children(page: bytes) -> list[Page]:

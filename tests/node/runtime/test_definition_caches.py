@@ -12,7 +12,7 @@ from node.base.config import NodeConfig
 from node.cron.schedule import SCHEDULE_CACHE_SIZE, ScheduleSpec, compile_schedule
 from node.policy.plans import PLANS_TURNOVER, PlanCache
 from node.runner import assignment
-from node.runner.target_secrets import StepSecrets
+from node.runner.target_secrets import CachedSecrets
 from statemachine.dispatch.dispatcher import claim_event
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
@@ -29,7 +29,7 @@ async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.Monke
         await idle.service.jobs.run_now(job_id)
     works, plans = (
         assignment.AttemptBuilder(
-            assignment.MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple), StepSecrets(NO_SECRETS)
+            assignment.MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple), CachedSecrets(NO_SECRETS)
         ),
         PlanCache(),
     )
@@ -71,7 +71,7 @@ async def test_a_few_jobs_too_many_do_not_empty_the_caches(idle: LiveNode, monke
     for job_id in job_ids:
         await idle.service.jobs.run_now(job_id)
     callbacks = assignment.MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple)
-    builder = assignment.AttemptBuilder(callbacks, StepSecrets(NO_SECRETS))
+    builder = assignment.AttemptBuilder(callbacks, CachedSecrets(NO_SECRETS))
     plans = PlanCache()
     with idle.read_view() as view:
         claims = [claim_event(replace(view.runs_of_job(job_id).items[0], session=1)) for job_id in job_ids]

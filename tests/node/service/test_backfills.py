@@ -11,7 +11,7 @@ from node.base.config import NodeConfig
 from node.interface.errors import Conflict, Invalid
 from node.policy.resources import CalendarRequest
 from node.runner.assignment import AttemptBuilder, MemberCallbacks
-from node.runner.target_secrets import StepSecrets
+from node.runner.target_secrets import CachedSecrets
 from statemachine.dispatch.dispatcher import claim_event
 from statemachine.model.records import Backfill, RunKind, RunState
 from tests.support.node.fixtures import LiveNode
@@ -43,7 +43,7 @@ async def test_each_tick_of_the_range_gets_one_run(live: LiveNode) -> None:
     assert {(run.state, run.args) for run in runs} == {(RunState.SUCCEEDED, None)}, "args are not copied into runs"
     with live.read_view() as state:
         work = AttemptBuilder(
-            MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple), StepSecrets(NO_SECRETS)
+            MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple), CachedSecrets(NO_SECRETS)
         ).build(state, claim_event(replace(runs[0], session=1)))
     assert work is not None and work.args == b'{"b":2}'
     with pytest.raises(Conflict):

@@ -88,7 +88,7 @@ def test_a_scan_requests_most_pages_once(disk, tmp_path, hints):
 
 
 def test_consecutive_pages_share_a_request_that_the_kernel_does_not_cut():
-    assert read_ahead._runs([3, 4, 6, *range(10, 50)]) == [range(3, 5), range(6, 7), range(10, 42), range(42, 50)]
+    assert read_ahead._ranges([3, 4, 6, *range(10, 50)]) == [range(3, 5), range(6, 7), range(10, 42), range(42, 50)]
 
 
 def test_an_empty_or_unknown_table_needs_no_hint(disk, tmp_path, hints):
