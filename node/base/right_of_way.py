@@ -15,7 +15,7 @@ from raftlog.base.load import BATCHES_MAX, Load
 HOLD_MAX_S = 10.0
 """The longest time for which other work is held. One team could keep the node busy for ever."""
 REST_RATIO_MAX = 5
-"""Ratio of rest to work while the log is fully loaded. A backup of ten million jobs must still end within its limit."""
+"""Ratio of rest to work while the log is fully loaded."""
 
 
 class RightOfWay:

@@ -11,6 +11,7 @@ copy of each, in a folder next to them. Run logs are not included; they are in t
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 import shutil
@@ -53,6 +54,8 @@ CHUNK_BYTES_MAX = 64 * 1024 * 1024
 """Sanity limit when reading. A chunk exceeds CHUNK_BYTES by at most one record, which is far smaller than this."""
 BACKUP_S_MAX = BACKUP_MS_MAX / 1000
 """Time limit for a download, because LMDB cannot reuse freed pages while the read transaction is open."""
+YIELDING_S_MAX = BACKUP_S_MAX / 2
+"""Time after which a backup stops giving way to runs, or a lasting overload would keep a large one from ending."""
 DIGEST_BYTES = 32
 STAGING_NAME = "db.restoring"
 _SCHEDULED_NAME = re.compile(r"horae-(?P<cluster>\w+)-(?P<time>\d{8}T\d{6}Z)\.backup")
@@ -128,14 +131,17 @@ class Backups:
         self._in_progress = True
         snapshot = reader.open_snapshot()
         try:
-            resumed_s = self._clock.monotonic()
-            until_s = resumed_s + BACKUP_S_MAX
+            started_s = self._clock.monotonic()
+            resumed_s = started_s
             for part in backup_parts(snapshot, status.cluster_id, status.term, self._clock.wall_ms(), self._settings):
                 read_s = self._clock.monotonic()
-                if read_s > until_s:
+                if read_s - started_s > BACKUP_S_MAX:
                     raise TimeoutError(f"the backup took longer than {BACKUP_S_MAX:g} s")
                 yield part
-                await self._right_of_way.rest(read_s - resumed_s)
+                if read_s - started_s < YIELDING_S_MAX:
+                    await self._right_of_way.rest(read_s - resumed_s)
+                else:
+                    await asyncio.sleep(0)
                 resumed_s = self._clock.monotonic()
         finally:
             snapshot.close()

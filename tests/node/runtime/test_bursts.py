@@ -110,6 +110,17 @@ def test_a_backup_waits_until_the_burst_has_been_sent(cluster: MemoryCluster, st
     assert ends_s <= cluster.call(back_up) < ends_s + 1
 
 
+def test_a_backup_that_is_short_of_time_does_not_wait(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def back_up(service: Any) -> float:
+        assert [part async for part in service.cluster.backup()]
+        return cluster.now_s
+
+    monkeypatch.setattr("node.service.backups.format.YIELDING_S_MAX", 0)
+    create(cluster, 30, url="http://target/400")
+    run_until(cluster, DUE_S + 1)
+    assert cluster.call(back_up) < DUE_S + 2
+
+
 def test_results_are_held_for_a_limited_time(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner, "BURST_HOLD_MS", 2000)
     create(cluster, 60)  # 4 s of calls for each node
