@@ -159,7 +159,7 @@ class Attempts:
         may_start: Callable[[], bool],
         secrets: SecretSource,
         missing_grant: Callable[[Job], str | None] = lambda job: None,
-        commit_id: Callable[[], int],
+        commit_id: Callable[[], int] = lambda: 0,
         tracer: AttemptTracer | None = None,
     ) -> None:
         self.slots = Slots(slots, kind_slots or {})
