@@ -220,7 +220,7 @@ release: $(DEV)  ## Build and test the wheels, the binary, the image and the cha
 
 lock: $(RUNTIME)  ## Update requirements.lock after a change to pyproject.toml; UPGRADE=--upgrade takes new versions
 	$(INSTALL) uv
-	$(UV) compile --universal --python-version 3.11 --all-extras --no-annotate $(UPGRADE) \
+	$(UV) compile --universal --python-version 3.15 --all-extras --no-annotate $(UPGRADE) \
 		--custom-compile-command 'make lock' --output-file requirements.lock pyproject.toml
 
 clean:  ## Remove the virtual environment and build output
