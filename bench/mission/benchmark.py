@@ -47,8 +47,8 @@ READ = "disk reads per run and member (KB)"
 class Mission:
     """`jobs` daily jobs that have run before, of which about `per_minute` are due at the start of each minute.
 
-    Meanwhile the dashboard is open, and commands run every minute. A backup starts after a third of the time, and the
-    leader is killed in a burst after two thirds. Before and afterwards, `creates` jobs are created in batches.
+    Meanwhile the dashboard is open, and commands run every minute. The leader is killed in a burst after a sixth of
+    the time, and a backup starts after a third. Before and afterwards, `creates` jobs are created in batches.
     """
 
     jobs: int = 10_000_000
@@ -60,7 +60,7 @@ class Mission:
 
     def __post_init__(self) -> None:
         if not 2 <= self.minutes <= MINUTES_MAX:
-            raise ValueError(f"minutes must be from 2 to {MINUTES_MAX}: the backup and the kill each need one")
+            raise ValueError(f"minutes must be from 2 to {MINUTES_MAX}: the kill and the backup follow the first")
 
     @property
     def description(self) -> str:
@@ -93,8 +93,9 @@ class Mission:
                 disk = group.create_task(self._measure_disk(env, cluster, ticks_s))
                 group.create_task(operators.watch_dashboard(ticks_s[-1]))
                 group.create_task(operators.run_commands(ticks_s))
-                back_up_s = ticks_s[self.minutes // 3] + MINUTE_S / 2
-                group.create_task(operators.back_up_and_kill(back_up_s, ticks_s[2 * self.minutes // 3 :]))
+                kill_tick_s = ticks_s[math.ceil(self.minutes / 6)]
+                back_up_s = ticks_s[math.ceil(self.minutes / 3)] + MINUTE_S / 2
+                group.create_task(operators.kill_and_back_up(kill_tick_s, back_up_s))
             await env.receiver.wait_for(table.measured_ids, None)
             await api.call("POST", "/v1/cluster:pause", json={})
             creates[FULL_CREATES] = await self._measure_creates(env, api)

@@ -1,12 +1,14 @@
-"""The activities beside the load: the dashboard's requests, commands, a backup and a kill of the leader."""
+"""The activities beside the load: the dashboard's requests, commands, a kill of the leader and a backup."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import count
 
-from bench.harness.api import Api
+from bench.harness.api import Api, Refused
 from bench.harness.benchmark import Environment
 from bench.harness.commands import run_command
 from bench.harness.errors import BenchFailed
@@ -20,6 +22,7 @@ COMMANDS_AFTER_TICK_S = 20
 KILL_AFTER_TICK_S = 0.5
 RESTART_TIMEOUT_S = 600.0
 NO_FORECAST, BACKUP = "times that status had no forecast", "backup (s)"
+FAILURES = "failed commands and dashboard requests"
 
 
 class Operators:
@@ -31,45 +34,61 @@ class Operators:
         self._api = api
         self._durations_s: defaultdict[str, list[float]] = defaultdict(list)
         self._without_forecast = 0
+        self._failures = 0
 
     async def watch_dashboard(self, until_s: float) -> None:
         """Send the requests of the overview page."""
         for waited_s in count(0, DASHBOARD_EVERY_S):
             for path in DASHBOARD_PATHS:
-                await self._api.call("GET", path)
+                await self._request(path)
             if waited_s % FORECAST_EVERY_S == 0:
-                await self._api.call("GET", "/v1/forecast?consistency=local")
+                await self._request("/v1/forecast?consistency=local")
             if self._env.clock.wall_ms() >= until_s * 1000:
                 return
             await asyncio.sleep(DASHBOARD_EVERY_S)
 
+    async def _request(self, path: str) -> None:
+        with self._counting_failure(path):
+            await self._api.call("GET", path)
+
     async def run_commands(self, ticks_s: range) -> None:
-        """Run each of COMMANDS after each burst. `doctor` has exit codes for findings, such as a killed node."""
+        """Run each of COMMANDS after each burst."""
         for tick_s in ticks_s:
             await self._env.sleep_until(tick_s + COMMANDS_AFTER_TICK_S)
             for command in COMMANDS:
-                exit_codes = (0, 1, 4) if command == ("doctor",) else (0,)
-                output, took_s = await run_command(self._env, self._cluster, *command, exit_codes=exit_codes)
-                self._durations_s[f"slowest {' '.join(command)} (s)"].append(took_s)
-                if command == ("status",) and output["forecast"] is None:
-                    self._without_forecast += 1
+                with self._counting_failure(command[0]):
+                    await self._time_command(command)
 
-    async def back_up_and_kill(self, back_up_s: float, kill_ticks_s: range) -> None:
-        """Take a backup. Then kill the leader in the first of these bursts that follows it, and start it again."""
-        await self._env.sleep_until(back_up_s)
-        backup = self._env.directory / "mission.backup"
-        _, took_s = await run_command(self._env, self._cluster, "cluster", "backup", str(backup))
-        self._durations_s[BACKUP].append(took_s)
-        tick_s = next((one for one in kill_ticks_s if one * 1000 > self._env.clock.wall_ms()), None)
-        if tick_s is None:
-            raise BenchFailed(f"the backup took {took_s:.0f} s, and left no burst for the leader's kill; raise minutes")
-        await self._env.sleep_until(tick_s + KILL_AFTER_TICK_S)
+    async def _time_command(self, command: tuple[str, ...]) -> None:
+        exit_codes = (0, 1, 4) if command == ("doctor",) else (0,)  # Findings, such as a killed node, have exit codes.
+        output, took_s = await run_command(self._env, self._cluster, *command, exit_codes=exit_codes)
+        self._durations_s[f"slowest {' '.join(command)} (s)"].append(took_s)
+        if command == ("status",) and output["forecast"] is None:
+            self._without_forecast += 1
+
+    async def kill_and_back_up(self, kill_tick_s: float, back_up_s: float) -> None:
+        """Kill the leader in a burst, and start it again. Then take a backup, which a kill would have interrupted."""
+        await self._env.sleep_until(kill_tick_s + KILL_AFTER_TICK_S)
         leader = (await self._api.call("GET", "/v1/cluster"))["leader"]
         self._env.progress(f"killing the leader {leader}")
         await self._cluster.kill(leader)
         self._cluster.start(leader)
         await self._cluster.wait_ready(leader, timeout_s=RESTART_TIMEOUT_S)
+        await self._env.sleep_until(back_up_s)
+        backup = self._env.directory / "mission.backup"
+        with self._counting_failure("the backup"):
+            _, took_s = await run_command(self._env, self._cluster, "cluster", "backup", str(backup))
+            self._durations_s[BACKUP].append(took_s)
+
+    @contextmanager
+    def _counting_failure(self, action: str) -> Iterator[None]:
+        """A failure is one of the figures. Ending the benchmark would lose the others, which take an hour."""
+        try:
+            yield
+        except (BenchFailed, Refused, TimeoutError) as error:
+            self._failures += 1
+            self._env.progress(f"{action} failed: {str(error) or 'no response in time'}")
 
     def figures(self) -> Round:
         slowest = {name: max(durations_s) for name, durations_s in self._durations_s.items()}
-        return {**slowest, NO_FORECAST: self._without_forecast}
+        return {**slowest, NO_FORECAST: self._without_forecast, FAILURES: self._failures}

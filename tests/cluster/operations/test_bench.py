@@ -15,7 +15,7 @@ from bench.harness.receiver import DUPLICATED, MISSING
 from bench.large_table.benchmark import REJOIN, LargeTable
 from bench.large_table.generate import generate_cluster
 from bench.mission.benchmark import Mission
-from bench.mission.operators import BACKUP, NO_FORECAST
+from bench.mission.operators import BACKUP, FAILURES, NO_FORECAST
 from bench.results import load_results
 from bench.run import configure, run_benchmark
 from node.base.clock import SystemClock
@@ -69,7 +69,7 @@ async def test_mission_misses_no_tick_through_a_backup_and_a_leader_kill(tmp_pat
     benchmark = Mission(jobs=3_000, per_minute=200, minutes=2, creates=100)
     result = await run_benchmark(benchmark, print, directory=tmp_path, bare_requests=50)
     assert (result.error, result.median(MISSING), result.median(DUPLICATED)) == (None, 0, 0)
-    assert (result.median(NO_FORECAST), BACKUP in result.figures) == (0, True)
+    assert (result.median(NO_FORECAST), result.median(FAILURES), BACKUP in result.figures) == (0, 0, True)
 
 
 @pytest.mark.parametrize("minutes", ["1", "721"])
