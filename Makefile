@@ -3,18 +3,14 @@ VENV := .venv
 RUNTIME := $(VENV)/.installed-runtime
 DEV := $(VENV)/.installed-dev
 DIST := $(VENV)/.installed-dist
-NEWEST_PYTHON := 3.14
-NEWEST := $(VENV)/python$(NEWEST_PYTHON)
 BIOME := 2.4.10
 SHELLCHECK := 0.11.0
 # The versions are in the path, so that changing one installs it.
 LINTERS := $(VENV)/biome-$(BIOME)-shellcheck-$(SHELLCHECK)
 PEER := build/peers
 PIP := $(VENV)/bin/python -m pip --quiet --disable-pip-version-check
-# Without --use-pep517, the pip of Debian 12 prints a deprecation warning for PySyncObj.
-INSTALL := $(PIP) install --use-pep517 --constraint requirements.lock
+INSTALL := $(PIP) install --constraint requirements.lock
 UV := $(VENV)/bin/uv --quiet --system-certs pip
-DEV_PACKAGES := --constraint requirements.lock --excludes scripts/excluded-packages.txt -e '.[dev]'
 PYTEST := $(VENV)/bin/python -m pytest
 LIVE_TESTS := $(addprefix tests/,browser cluster horae node/alerts packaging raftlog/ipc \
 	$(addprefix raftlog/cluster/,test_disk_full.py test_failover.py test_performance.py test_snapshot_transfer.py))
@@ -64,15 +60,14 @@ check-scripts: $(LINTERS)/.installed  ## Lint new JavaScript files and shell scr
 test: $(DEV)  ## Run the fast tests and a real three-node failover (3 to 5 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)'
 
-test-all: check-scripts test test-slow test-coverage test-dist test-newest-python chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
+test-all: check-scripts test test-slow test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
 
 # Two of the three processes mostly wait for their clusters.
 test-slow: test-tools  ## Run the slow, real-cluster and browser tests
 	$(PYTEST) -n 3 --dist loadgroup -m 'not ($(FAST) or long or dist or kubernetes)'
 
-# Before Python 3.14, measuring branch coverage makes these tests several times slower.
-test-coverage: newest-python  ## Repeat the state machine's tests on the newest Python and require full branch coverage (needs micromamba)
-	$(PYTEST_NEWEST) tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \
+test-coverage: $(DEV)  ## Repeat the state machine's tests and require full branch coverage
+	$(PYTEST) tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \
 		--cov-report=term-missing:skip-covered
 
 test-dist: $(DEV) wheel dist  ## Test the built wheel and the standalone binary
@@ -89,21 +84,6 @@ test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos
 
 test-upgrade: $(DEV)  ## Upgrade from the previous release with crashes, then to the next build and back, under load (needs the Git history)
 	$(PYTEST_LONG) $(UPGRADE_TESTS)
-
-.PHONY: newest-python test-newest-python test-newest-python-full
-PYTEST_NEWEST := PATH="$$PATH:$(abspath $(VENV))/bin" $(NEWEST)/bin/python -m pytest
-NEWEST_TESTS := $(addprefix tests/,cluster/applications/test_django.py sdk/tasks/test_arguments.py \
-	horae/test_working_directory.py horae/server/test_restart_in_place.py \
-	executor/base/test_watchdog.py executor/supervisor/test_listener.py sdk/tasks/test_declarations.py)
-
-newest-python: $(NEWEST)/.installed
-
-test-newest-python: newest-python  ## Test a node, every helper process, the CLI and the SDK on the newest Python (needs micromamba)
-	$(PYTEST_NEWEST) $(NEWEST_TESTS)
-
-test-newest-python-full: test-newest-python  ## Also run the tests of `make test` on the newest Python
-	$(PYTEST_NEWEST) tests/horae/server/test_init_process.py tests/horae/cli/job/test_job.py tests/executor/base -m 'not ($(FAST) or long)'
-	$(PYTEST_NEWEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)'
 
 test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docker Compose (needs root and micromamba)
 	scripts/install-kubernetes $(KUBERNETES_TOOLS)
@@ -161,9 +141,9 @@ chaos-short: test-tools  ## Inject a few faults into a real cluster (about 2 min
 mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catches each (an hour or more)
 	$(VENV)/bin/python -m scripts.mutants.run $(SAMPLE_FLAGS)
 
-mutation-score: newest-python  ## Measure how many random code changes the tests detect (CHANGES=200; 30 minutes; needs micromamba)
-	$(UV) install --python $(NEWEST)/bin/python --constraint requirements.lock $(MUTMUT)
-	$(NEWEST)/bin/python -m scripts.mutation_score.run $(SEED_FLAG) --changes $(CHANGES)
+mutation-score: $(DEV)  ## Measure how many random code changes the tests detect (CHANGES=200; 30 minutes)
+	$(UV) install --python $(VENV) --constraint requirements.lock $(MUTMUT)
+	$(VENV)/bin/python -m scripts.mutation_score.run $(SEED_FLAG) --changes $(CHANGES)
 
 # A count of seeds, because a time limit would test less on a busy machine.
 fuzz: $(DEV)  ## Send random API request sequences on virtual time (about 15 minutes)
@@ -179,15 +159,15 @@ soak: test-tools  ## Check that a real cluster leaks nothing under a steady load
 bench-random: $(RUNTIME)  ## Check delivery under 20 random workloads (about 12 minutes; needs an idle machine)
 	$(VENV)/bin/horae bench random $(SEED_FLAG) --runs 20
 
-bench-peers: $(DEV) $(PEER)/bin/procrastinate $(PEER)/lib/node_modules/graphile-worker  ## Compare Horae with Graphile Worker and procrastinate (10 minutes; needs micromamba and nginx)
+bench-peers: $(DEV) $(PEER)/bin/procrastinate $(PEER)/lib/node_modules/graphile-worker  ## Compare Horae with Graphile Worker and procrastinate (10 minutes; needs micromamba, Node.js and nginx)
 	$(VENV)/bin/python -m scripts.peers.run --peers $(PEER) --save bench/results.json
 
 $(PEER)/lib/node_modules/graphile-worker: | $(PEER)/bin/procrastinate
-	PATH="$(abspath $(PEER))/bin:$$PATH" npm install --global --prefix $(PEER) --ignore-scripts graphile-worker@0.18.0 undici@8.14.1
+	npm install --global --prefix $(PEER) --ignore-scripts graphile-worker@0.18.1 undici@8.14.1
 
 # procrastinate runs on the same interpreter as Horae.
 $(PEER)/bin/procrastinate: | $(DEV)
-	micromamba create --quiet --yes --prefix $(abspath $(PEER)) --override-channels --channel conda-forge postgresql=18 nodejs=22
+	micromamba create --quiet --yes --prefix $(abspath $(PEER)) --override-channels --channel conda-forge postgresql=18
 	$(VENV)/bin/python -m venv --without-pip $(PEER)
 	$(UV) install --python $(PEER)/bin/python procrastinate 'psycopg[binary]'
 
@@ -207,9 +187,9 @@ dist/horae: build/standalone/launcher build/standalone/horae/horae scripts/stand
 	mkdir -p dist
 	$(VENV)/bin/python scripts/standalone/pack.py $< build/standalone/horae $@
 
-build/standalone/launcher: scripts/standalone/launcher.go
+build/standalone/launcher: scripts/standalone/launcher.go scripts/standalone/go.mod
 	@command -v go >/dev/null || { echo "The binary's launcher needs Go. Install it and put it on the PATH." >&2; exit 1; }
-	CGO_ENABLED=0 go build -ldflags=-s -o $@ $<
+	CGO_ENABLED=0 go build -C scripts/standalone -buildvcs=false -ldflags=-s -o $(abspath $@)
 
 build/standalone/horae/horae: $(DIST) $(SOURCES) scripts/standalone/horae.spec scripts/standalone/hook-pyarrow.py
 	$(VENV)/bin/pyinstaller --noconfirm --clean --log-level WARN --distpath build/standalone \
@@ -236,7 +216,7 @@ $(RUNTIME): pyproject.toml requirements.lock | $(VENV)/bin/python
 # uv installs these packages in 20 seconds, and pip in two minutes. `make test-tools` compiles them to bytecode.
 $(DEV): pyproject.toml requirements.lock | $(VENV)/bin/python
 	$(INSTALL) uv
-	$(UV) install --python $(VENV) $(DEV_PACKAGES)
+	$(UV) install --python $(VENV) --constraint requirements.lock --excludes scripts/excluded-packages.txt -e '.[dev]'
 	@touch $(RUNTIME) $@
 
 $(DIST): $(RUNTIME)
@@ -246,11 +226,4 @@ $(DIST): $(RUNTIME)
 $(LINTERS)/.installed: | $(DEV)
 	micromamba create --quiet --yes --prefix $(abspath $(LINTERS)) --override-channels --channel conda-forge \
 		biome=$(BIOME) shellcheck=$(SHELLCHECK)
-	@touch $@
-
-$(NEWEST)/bin/python: | $(DEV)
-	micromamba create --quiet --yes --prefix $(abspath $(NEWEST)) --override-channels --channel conda-forge python=$(NEWEST_PYTHON)
-
-$(NEWEST)/.installed: $(DEV) | $(NEWEST)/bin/python
-	$(UV) install --python $(NEWEST)/bin/python $(DEV_PACKAGES)
 	@touch $@

@@ -1,7 +1,7 @@
 """Entry point of the `horae` script, `python -m horae` and the standalone binary.
 
-Until the search path is set up, it may import only modules that the interpreter has already loaded: any other, even
-`__future__`, could come from the working directory.
+Until the search path is set up, it may import only modules that the interpreter has already loaded: any other
+could come from the working directory.
 """
 
 # ruff: noqa: PTH112, PTH117, PTH118, PTH120

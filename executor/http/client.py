@@ -152,7 +152,7 @@ class HttpClient:
 
     @cached_property
     def loop(self) -> asyncio.AbstractEventLoop:
-        """The event loop. Cached, because Python 3.11 makes a system call for each lookup."""
+        """The event loop. A client may be created before it runs."""
         return asyncio.get_running_loop()
 
     def submit(self, request: Request) -> None:

@@ -162,7 +162,7 @@ class KubernetesApi:
 def _open_session(config: Configuration) -> aiohttp.ClientSession:
     """Return a session with TCP keepalive, for which the library's own client has no setting."""
     tls = ssl.create_default_context(cafile=config.ssl_ca_cert)
-    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Many clusters have a CA that Python 3.13 would reject.
+    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Many clusters have a CA that strict verification rejects.
     if not config.verify_ssl:
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     if config.cert_file:

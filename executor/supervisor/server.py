@@ -11,8 +11,6 @@ import contextlib
 import math
 import os
 import socket
-import sys
-from typing import Any
 
 from executor.base.interface import Outcome, OutcomeKind, Unavailable
 from executor.base.watchdog import Stall
@@ -49,9 +47,8 @@ class Supervisor:
         self._results_kept_s = RESULTS_KEPT_S
 
     async def serve(self, listener: socket.socket) -> None:
-        # To delete the socket later, Python 3.13 looks up its address, which names a descriptor of the node process.
-        options: dict[str, Any] = {"cleanup_socket": False} if sys.version_info >= (3, 13) else {}
-        server = await asyncio.start_unix_server(self._serve_node, sock=listener, backlog=BACKLOG, **options)
+        # To delete the socket later, asyncio would look up its address, which names a descriptor of the node process.
+        server = await asyncio.start_unix_server(self._serve_node, sock=listener, backlog=BACKLOG, cleanup_socket=False)
         reaping = asyncio.create_task(self._reap_without_node())
         try:
             while True:

@@ -46,10 +46,7 @@ class ArchiveFolder:
         """Return the size of each file by its `HistoryFile.path`."""
         sizes = {}
         for day in sorted(self.root.glob("day=*")):
-            paths = []
-            with suppress(FileNotFoundError):  # Python 3.11 raises if another thread deletes the folder meanwhile.
-                paths = sorted(day.glob("*.parquet"))
-            for path in paths:
+            for path in sorted(day.glob("*.parquet")):
                 with suppress(FileNotFoundError):
                     sizes[f"{day.name}/{path.name}"] = path.stat().st_size
         return sizes

@@ -30,7 +30,7 @@ class Read:
     stale_s: float
 
 
-@dataclass(frozen=True, kw_only=True)  # with slots, Page[Run](...) fails on Python 3.11
+@dataclass(frozen=True, kw_only=True, slots=True)
 class Page(Generic[Item]):
     """One page of a list. `next_cursor` is None on the last page."""
 

@@ -37,7 +37,7 @@ class _Graphile:
         return self.programs.parent / "lib/node_modules"
 
     def _command(self, name: str, **options: object) -> list[object]:
-        return ["env", f"NODE_PATH={self._modules}", self.programs / "node", APP, name, json.dumps(options)]
+        return ["env", f"NODE_PATH={self._modules}", "node", APP, name, json.dumps(options)]
 
     def _create(self, url: str, due_s: float, *, connections: int = 0, realistic: bool = False) -> float:
         """Create the jobs as `bench.creates.Creates` does, and return the seconds that it took."""

@@ -71,11 +71,6 @@ TIMER_KINDS: dict[RunState, Literal["release", "retry", "lease"]] = {
 """The timer kind for each state that has a timer."""
 _NO_DEADLINES = (None, None, None, None)
 
-# In Python 3.11, looking up an enum member costs as much as two calls, and every run needs dozens of these.
-_QUEUED, _CLAIMED, _RUNNING = RunState.QUEUED, RunState.CLAIMED, RunState.RUNNING
-_SKIPPED, _DEAD, _BACKFILL, _NODE = RunState.SKIPPED, RunState.DEAD, RunKind.BACKFILL, RunKind.NODE
-_FOR_NODE, _FOR_TASK_WORKER, _FOR_HOLDER = WaitsFor.NODE, WaitsFor.TASK_WORKER, WaitsFor.HOLDER
-_FOR_GROUP, _FOR_DESTINATION, _FOR_NODE_RUNS = WaitsFor.GROUP, WaitsFor.DESTINATION, WaitsFor.NODE_RUNS
 _DISPLACED = (RunState.SKIPPED, RunState.CANCELLED)
 _ON_TIMERS = (WaitsFor.TIME, WaitsFor.BACKOFF, WaitsFor.COMPLETION)
 
@@ -86,18 +81,18 @@ CATCHING_UP = b"c"
 def create(ctx: ApplyContext, run: Run) -> Run:
     """Store and index a new run, which must be in one of INITIAL_STATES, and return it as stored."""
     assert run.state in INITIAL_STATES
-    if run.state is _QUEUED and not run.lane:
+    if run.state is RunState.QUEUED and not run.lane:
         run = msgspec.structs.replace(run, **waiting_fields(ctx, run))
-    if run.state is not _SKIPPED:
-        run = msgspec.structs.replace(run, waits_for=taker_of(run.lane) if run.state is _QUEUED else WaitsFor.TIME)
+    if run.state is not RunState.SKIPPED:
+        run = msgspec.structs.replace(run, waits_for=taker_of(run.lane) if run.state is RunState.QUEUED else WaitsFor.TIME)
     if ctx.groups.has_any:
         run = with_turn(ctx, run)
     _enter(ctx, run)
     if run.start_by_ms is not None:  # only a claim sets `end_by_ms`
         _set_deadline(ctx, run, None, deadline_ms(run))
-    if run.state is _SKIPPED:
+    if run.state is RunState.SKIPPED:
         record_creation(ctx, run)
-    if run.kind is _NODE:
+    if run.kind is RunKind.NODE:
         count_node_run(ctx, None, run)
     ctx.put_changed_run(run)
     return run
@@ -112,16 +107,16 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
     """Apply a legal transition, set `fields` and return the updated run."""
     state = TRANSITIONS.get((run.state, move))
     assert state is not None, f"illegal transition {move} from state {run.state}"
-    if run.lease is not None and state is not _RUNNING:
+    if run.lease is not None and state is not RunState.RUNNING:
         fields["lease"] = None
     if run.attempt_lease is not None and move is not Transition.START:
         fields["attempt_lease"] = None
-    if state is _QUEUED:
+    if state is RunState.QUEUED:
         fields |= waiting_fields(ctx, run)
     if "waits_for" not in fields:
         waits_for = WAITS_AFTER[move]
-        fields["waits_for"] = taker_of(fields["lane"]) if waits_for is _FOR_NODE else waits_for
-    if run.kind is _NODE:
+        fields["waits_for"] = taker_of(fields["lane"]) if waits_for is WaitsFor.NODE else waits_for
+    if run.kind is RunKind.NODE:
         fields["node"] = run.node
     if run.attempts and fields.get("attempt", 0) > run.attempt:
         fields["earlier_claims"] = _with_current_claim(run)
@@ -129,14 +124,14 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
     new = msgspec.structs.replace(run, **fields)
     if new.displaced_by is not None and new.stop is None and state not in _DISPLACED:
         new = msgspec.structs.replace(new, displaced_by=None)  # Its own result came first.
-    if run.destination_wait is not None and state is not _QUEUED and new.waits_for is not _FOR_HOLDER:
+    if run.destination_wait is not None and state is not RunState.QUEUED and new.waits_for is not WaitsFor.HOLDER:
         new = msgspec.structs.replace(new, destination_wait=None)
-    if run.turn is not None or (state is _QUEUED and ctx.groups.has_any):
+    if run.turn is not None or (state is RunState.QUEUED and ctx.groups.has_any):
         new = with_turn(ctx, new)
     if new.budget_id is not None and state in FINAL_STATES and not has_executed(run, new):
         refund(ctx, new)
         new = msgspec.structs.replace(new, budget_id=None)
-    if state is _DEAD:
+    if state is RunState.DEAD:
         new = list_run(ctx, new)
     elif run.death is not None:
         new = msgspec.structs.replace(new, death=None)
@@ -146,15 +141,15 @@ def change(ctx: ApplyContext, run: Run, move: Transition, **fields: Any) -> Run:
 
 def _store_change(ctx: ApplyContext, run: Run, new: Run) -> None:
     """Replace a run with its next state in every index and count."""
-    keeps_claim = run.waits_for is _FOR_HOLDER and new.waits_for is _FOR_HOLDER
+    keeps_claim = run.waits_for is WaitsFor.HOLDER and new.waits_for is WaitsFor.HOLDER
     if not keeps_claim:
         _leave(ctx, run)
         _enter(ctx, new)
     if (run.start_by_ms, run.end_by_ms, new.start_by_ms, new.end_by_ms) != _NO_DEADLINES:
         _set_deadline(ctx, new, deadline_ms(run), deadline_ms(new))
-    if new.state is not _CLAIMED:
+    if new.state is not RunState.CLAIMED:
         record_change(ctx, run, new)
-        if run.kind is _NODE:
+        if run.kind is RunKind.NODE:
             count_node_run(ctx, run, new)
     ctx.put_changed_run(new)
 
@@ -290,7 +285,7 @@ def timer_ms(run: Run) -> int:
 
 def deadline_ms(run: Run) -> int | None:
     """Return the run's next deadline: its start deadline while it is unstarted, else its run timeout."""
-    if run.waits_for is _FOR_DESTINATION:
+    if run.waits_for is WaitsFor.DESTINATION:
         start_by_ms = None if run.retries else run.start_by_ms
         return min(filter(None, (start_by_ms, run.end_by_ms)), default=None)
     if run.start_by_ms is not None and is_unstarted(run):
@@ -300,7 +295,7 @@ def deadline_ms(run: Run) -> int | None:
 
 def is_unstarted(run: Run) -> bool:
     """Return whether the run is unclaimed and is not known to have started."""
-    return (run.state is RunState.SCHEDULED or run.state is _QUEUED) and not run.has_started
+    return (run.state is RunState.SCHEDULED or run.state is RunState.QUEUED) and not run.has_started
 
 
 def _set_deadline(ctx: ApplyContext, run: Run, before_ms: int | None, at_ms: int | None) -> None:
@@ -345,27 +340,27 @@ def _enter(ctx: ApplyContext, run: Run) -> None:
         index_turn(ctx, run, 1)
     if run.destination_wait is not None:
         ctx.destinations.index(run, 1)
-    if run.kind is _BACKFILL:
+    if run.kind is RunKind.BACKFILL:
         _list_outstanding(ctx, run)
     waits_for = run.waits_for
     if not waits_for:
         _end(ctx, run)
-    elif waits_for is _FOR_NODE:
+    elif waits_for is WaitsFor.NODE:
         ctx.waiting.add(waiting_key(run.lane, run.team, run.queue_ms, run.run_id), run.priority)
-    elif waits_for is _FOR_HOLDER:
+    elif waits_for is WaitsFor.HOLDER:
         ctx.transaction.put(claim_key(run), U64.pack(run.token), db=ctx.tables.claims)
         hold(ctx, run, 1)
     elif waits_for in _ON_TIMERS:
         ctx.transaction.put(timer_key(run), timer_value(run), db=ctx.tables.timers)
         count_detached(ctx, run, 1)
-    elif waits_for is _FOR_TASK_WORKER:
+    elif waits_for is WaitsFor.TASK_WORKER:
         ctx.tasks.enqueue(run)
-    elif waits_for is _FOR_NODE_RUNS:
+    elif waits_for is WaitsFor.NODE_RUNS:
         index_parent(ctx, run, present=True)
     elif run.parked:
         ctx.transaction.put(_parked_key(run), catch_up_value(run), db=ctx.tables.parked)
     else:
-        assert waits_for in (_FOR_GROUP, _FOR_DESTINATION), "these write their rows with their counts, above"
+        assert waits_for in (WaitsFor.GROUP, WaitsFor.DESTINATION), "these write their rows with their counts, above"
 
 
 def _list_outstanding(ctx: ApplyContext, run: Run) -> None:
@@ -386,9 +381,9 @@ def _leave(ctx: ApplyContext, run: Run) -> None:
     waits_for = run.waits_for
     if not waits_for:
         _reopen(ctx, run)
-    elif waits_for is _FOR_NODE:
+    elif waits_for is WaitsFor.NODE:
         ctx.waiting.remove(waiting_key(run.lane, run.team, run.queue_ms, run.run_id), run.priority)
-    elif waits_for is _FOR_HOLDER:
+    elif waits_for is WaitsFor.HOLDER:
         found = ctx.transaction.delete(claim_key(run), db=ctx.tables.claims)
         assert found, "a held run must be in claims"
         if run.stop is not None:
@@ -398,22 +393,22 @@ def _leave(ctx: ApplyContext, run: Run) -> None:
         found = ctx.transaction.delete(timer_key(run), db=ctx.tables.timers)
         assert found, "a scheduled, retrying or detached run must have its timer"
         count_detached(ctx, run, -1)
-    elif waits_for is _FOR_TASK_WORKER:
+    elif waits_for is WaitsFor.TASK_WORKER:
         ctx.tasks.dequeue(run)
-    elif waits_for is _FOR_NODE_RUNS:
+    elif waits_for is WaitsFor.NODE_RUNS:
         index_parent(ctx, run, present=False)
     elif run.parked:
         found = ctx.transaction.delete(_parked_key(run), db=ctx.tables.parked)
         assert found, "a parked run must be in parked"
         ctx.freed.add(overlap_scope(run))  # The next parked run may fit where this one did not.
     else:
-        assert waits_for in (_FOR_GROUP, _FOR_DESTINATION), "these delete their rows with their counts, above"
+        assert waits_for in (WaitsFor.GROUP, WaitsFor.DESTINATION), "these delete their rows with their counts, above"
 
 
 def _reopen(ctx: ApplyContext, run: Run) -> None:
     """Take a dead or skipped run out of the indexes of finished runs."""
     assert run.state in FINAL_STATES, "an unfinished run must wait for something"
-    if run.state is _DEAD:
+    if run.state is RunState.DEAD:
         found = ctx.transaction.delete(dead_key(run.team, run.run_id), db=ctx.tables.dead_runs)
         assert found, "a dead run must be in dead_runs"
         unlist_run(ctx, run)
@@ -447,9 +442,9 @@ def _end(ctx: ApplyContext, run: Run) -> None:
     deactivate(ctx, run)
     if run.previous_success_ms is not None and run.state is RunState.SUCCEEDED:
         record_success(ctx, run)
-    if run.state is _DEAD:
+    if run.state is RunState.DEAD:
         ctx.transaction.put(dead_key(run.team, run.run_id), b"", db=ctx.tables.dead_runs)
-    if run.state is _SKIPPED:
+    if run.state is RunState.SKIPPED:
         assert run.reason is not None
         ctx.count_skip(reason_code(run.reason), run.count)
     else:
@@ -461,13 +456,13 @@ def count_result(ctx: ApplyContext, run: Run) -> None:
     if run.fan_out is not None and run.repeats_node_runs:
         return
     ctx.count("runs_" + run.state)
-    if run.state is _DEAD:
+    if run.state is RunState.DEAD:
         ctx.count_dead(run.team)
 
 
 def is_held(run: Run) -> bool:
     """Return whether a session holds the run. No session holds a detached run or a parent."""
-    return run.waits_for is _FOR_HOLDER
+    return run.waits_for is WaitsFor.HOLDER
 
 
 def has_timer(run: Run) -> bool:

@@ -95,7 +95,7 @@ class Process:
             warnings.filterwarnings("ignore", message="coroutine .* was never awaited", category=RuntimeWarning)
             for task in self.tasks:
                 task._log_destroy_pending = False  # type: ignore[attr-defined]
-                # Not close(): on Python 3.12 it keeps an unstarted coroutine's arguments, which then warn later.
+                # Not close(): it can keep an unstarted coroutine's arguments, which then warn later.
                 for error in (_Killed, GeneratorExit):
                     with contextlib.suppress(Exception, _Killed, GeneratorExit):
                         task.get_coro().throw(error())

@@ -1,4 +1,4 @@
-"""A certificate authority for a cluster. Its certificates pass the strict verification of Python 3.13 and later."""
+"""A certificate authority for a cluster. Its certificates pass Python's strict verification."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A backend for `django.tasks`, which needs Django 6.
+"""A backend for `django.tasks`.
 
 Each Django task is a Horae task named after its module path, and each `enqueue` is a one-off with a random key.
 """

@@ -4,20 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
-import sys
+from annotationlib import Format
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from functools import cached_property, partial
 from typing import Any
 
 import msgspec
-
-if sys.version_info >= (3, 14):
-    from annotationlib import Format
-
-    _unresolved_signature = partial(inspect.signature, annotation_format=Format.FORWARDREF)
-else:
-    _unresolved_signature = inspect.signature
 
 ARGUMENTS_BYTES_MAX = 64 * 1024
 DEPTH_MAX = 60
@@ -32,7 +25,8 @@ class Parameters:
     def __init__(self, task: str, function: Callable[..., object]) -> None:
         self._task = task
         self._function = function
-        self._signature = _unresolved_signature(function)
+        self._signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
+        self.names = tuple(self._signature.parameters)
         for parameter in self._signature.parameters.values():
             if parameter.kind not in _NAMED:
                 raise TypeError(f"{task}: parameter {parameter} cannot be passed by name. Use a named parameter.")

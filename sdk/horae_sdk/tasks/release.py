@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import inspect
 from collections.abc import Mapping
 from typing import Any, cast
 
@@ -31,7 +30,7 @@ class Release:
                 for name, schedule in sorted(jobs.schedules.items())
             ],
         }
-        parameters = [sorted(inspect.signature(task.function).parameters) for task in self._tasks]
+        parameters = [sorted(task.parameters.names) for task in self._tasks]
         content = msgspec.json.encode([self._declarations, parameters], order="sorted", enc_hook=str)
         self.name = hashlib.sha256(content).hexdigest()[:12]
         self.is_registered = False

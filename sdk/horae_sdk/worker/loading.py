@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import inspect
 import logging
+from annotationlib import Format
 
 from horae_sdk.errors import BadArgument
 from horae_sdk.tasks.app import Tasks
@@ -26,7 +27,7 @@ def load(locator: str) -> Tasks:
         dotted = module.removesuffix(".py").replace("/", ".").lstrip(".")
         remedy = "Start in its folder, or set PYTHONPATH" if dotted == module else f"Use a module name: {dotted}:{name}"
         raise BadArgument(f"There is no module {module}. {remedy}.") from None
-    if inspect.isfunction(found) and not inspect.signature(found).parameters:
+    if inspect.isfunction(found) and not inspect.signature(found, annotation_format=Format.STRING).parameters:
         found = found()
     if not isinstance(found, Tasks):
         raise BadArgument(f"{locator} must be a Tasks object, or a function without parameters that returns one.")

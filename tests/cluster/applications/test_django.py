@@ -1,4 +1,4 @@
-"""The Django app and examples/django, with a real node and real workers. `django.tasks` needs the newest Python."""
+"""The Django app and examples/django, with a real node and real workers."""
 
 from __future__ import annotations
 
@@ -26,7 +26,6 @@ from tests.support.applications import Nodes, copy_example, eventually, running_
 from tests.support.ports import free_port
 
 PROJECT = "tests.support.django_project"
-needs_django_6 = pytest.mark.skipif(django.VERSION < (6,), reason="needs Django 6 (make test-newest-python)")
 
 
 @pytest.fixture(scope="module")
@@ -98,7 +97,6 @@ def test_command_reports_a_wrong_option(app: Any) -> None:
         call_command("horae_worker", concurrency=0)
 
 
-@needs_django_6
 def test_enqueued_task_runs_after_the_commit(app: Any, nodes: Nodes) -> None:
     from django.tasks.exceptions import TaskResultDoesNotExist
 
@@ -116,7 +114,6 @@ def test_enqueued_task_runs_after_the_commit(app: Any, nodes: Nodes) -> None:
         assert f"id={result.id} path={app.echo.module_path} state={state}" in nodes.output("project")
 
 
-@needs_django_6
 def test_deferred_tasks_start_by_priority(app: Any) -> None:
     at = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=3)
     results = [app.echo.using(run_after=at, priority=priority).enqueue() for priority in (0, -100, 100, -1, 1)]
@@ -126,7 +123,6 @@ def test_deferred_tasks_start_by_priority(app: Any) -> None:
     assert started[0].started_at >= at
 
 
-@needs_django_6
 @pytest.mark.parametrize(
     ("expression", "kind", "text"),
     [
@@ -144,7 +140,6 @@ def test_failure_is_in_the_result(app: Any, expression: str, kind: type, text: s
     assert text in error.traceback
 
 
-@needs_django_6
 def test_retry_has_a_context(app: Any) -> None:
     result = finished(app.fail_once.enqueue())
     assert (result.return_value, result.attempts) == (result.id, 2)

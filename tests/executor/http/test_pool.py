@@ -70,8 +70,7 @@ async def serve(context: ssl.SSLContext | None = None, replies: list[bytes] | No
     finally:
         listener.close()
         for writer in server.writers:
-            if not writer.is_closing():  # Python 3.11.2 cannot abort a closed TLS transport.
-                writer.transport.abort()
+            writer.transport.abort()
 
 
 async def until(condition: Callable[[], bool]) -> None:

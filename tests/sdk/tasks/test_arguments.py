@@ -1,7 +1,6 @@
 """An argument or a result survives its round trip through JSON, or is refused."""
 
 import json
-import sys
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -114,7 +113,6 @@ def test_value_that_would_change_is_refused(kind: Any, value: object, path: str)
     assert SECRET not in f"{argument.value}{result.value}"
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="needs lazy annotations")
 def test_annotation_may_name_a_later_class() -> None:
     def function(value: Later) -> None: ...  # noqa: F821
 

@@ -2,9 +2,9 @@
 
 from typing import Any
 
-import django
 from asgiref.sync import sync_to_async
 from django.db import connections
+from django.tasks import task
 
 from horae_sdk.django import tasks
 
@@ -23,19 +23,17 @@ async def aconnect(leaks: bool = False) -> list[str]:
     return await sync_to_async(connect.function)(leaks)
 
 
-if django.VERSION >= (6,):
-    from django.tasks import task
 
-    @task
-    async def echo(*args: Any, **kwargs: Any) -> Any:
-        return [args, kwargs]
+@task
+async def echo(*args: Any, **kwargs: Any) -> Any:
+    return [args, kwargs]
 
-    @task
-    def evaluate(expression: str) -> Any:
-        return eval(expression)  # noqa: S307
+@task
+def evaluate(expression: str) -> Any:
+    return eval(expression)  # noqa: S307
 
-    @task(takes_context=True, backend="retrying")
-    def fail_once(context: Any) -> str:
-        if context.attempt == 1:
-            raise KeyError("first")
-        return context.task_result.id
+@task(takes_context=True, backend="retrying")
+def fail_once(context: Any) -> str:
+    if context.attempt == 1:
+        raise KeyError("first")
+    return context.task_result.id

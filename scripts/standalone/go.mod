@@ -1,0 +1,3 @@
+module horae/launcher
+
+go 1.27
