@@ -1,7 +1,5 @@
 """The burst benchmarks: many cron jobs with HTTP targets that are due in the same second."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The benchmarks by name, in the order in which they run and are reported."""
 
-from __future__ import annotations
-
 from bench.burst import Burst
 from bench.creates import Creates, OneOffs
 from bench.failover import Failover

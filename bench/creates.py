@@ -1,7 +1,5 @@
 """The create benchmarks: how fast cron jobs can be defined, and how fast one-off jobs pass through."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The failover benchmark: kill the leader under steady load, and measure how late the latest callback arrives."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from bench.harness.benchmark import Environment

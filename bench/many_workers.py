@@ -1,7 +1,5 @@
 """The workers benchmark: a steady load on many workers, and the start-up cost of one worker process."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

@@ -1,7 +1,5 @@
 """The overload benchmark: offer more runs than the cluster can do, then stop, and watch it recover."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterable

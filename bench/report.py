@@ -1,7 +1,5 @@
 """Format benchmark results for people."""
 
-from __future__ import annotations
-
 from rich.console import Group
 from rich.table import Table
 from rich.text import Text

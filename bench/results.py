@@ -1,7 +1,5 @@
 """Benchmark results and their JSON file."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Configure and run one benchmark."""
 
-from __future__ import annotations
-
 import dataclasses
 import tempfile
 from collections.abc import Callable, Mapping

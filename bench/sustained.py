@@ -1,7 +1,5 @@
 """The sustained benchmark: a steady load of recurring HTTP jobs. Other benchmarks use `start_load`."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from functools import partial

@@ -4,8 +4,6 @@ A description is built by the code that builds the real request, from a target i
 never reads a secret's value, so it cannot show one in any encoding.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace

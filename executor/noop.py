@@ -1,7 +1,5 @@
 """The executor for noop targets, which are useful for benchmarks and for trying out a schedule."""
 
-from __future__ import annotations
-
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED)

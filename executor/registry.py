@@ -1,7 +1,5 @@
 """How a node validates, enables and runs each target type. Its fields are in statemachine/model/targets.py."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Literal, NamedTuple

@@ -4,8 +4,6 @@
 replaced. There is no separate interpreter for them, so the program also accepts `-m MODULE` and `-c CODE`.
 """
 
-from __future__ import annotations
-
 import fcntl
 import multiprocessing
 import os

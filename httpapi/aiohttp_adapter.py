@@ -4,8 +4,6 @@ The limits on a connection's memory and parsing time depend on them. An override
 remove a limit silently, so a node runs `verify_aiohttp` before it starts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable

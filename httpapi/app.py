@@ -1,7 +1,5 @@
 """The aiohttp application of one node: its routes and middleware."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 

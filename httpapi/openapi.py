@@ -1,7 +1,5 @@
 """The OpenAPI document, generated from the route declarations and the request and response types."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from http import HTTPStatus

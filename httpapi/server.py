@@ -4,8 +4,6 @@ Even unparsable requests get a problem document, because the sender may be a Hor
 logged as one short line, without a traceback.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket
@@ -87,7 +85,7 @@ class Listener:
         for _ in range(ACCEPTS_MAX):
             try:
                 connection, _ = self._socket.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError as error:
                 # Usually out of file descriptors. The socket stays readable, so polling it would spin.

@@ -1,7 +1,5 @@
 """Assemble a node from its runtime and its API services."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from random import Random

@@ -1,7 +1,5 @@
 """The node runtime: starts the background loops, routes Raft events to them, and shuts them down in order."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -3,8 +3,6 @@
 Any exception stops the process, so that an incomplete tick is never committed.
 """
 
-from __future__ import annotations
-
 import selectors
 from collections.abc import Callable, Sequence
 

@@ -3,8 +3,6 @@
 Each change is one LMDB commit or one rename, so an interrupted command leaves either the old store or the new one.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """The Raft process: startup, wiring and exit codes."""
 
-from __future__ import annotations
-
 import fcntl
 import logging
 import os

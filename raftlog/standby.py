@@ -4,8 +4,6 @@ LMDB must commit on the thread that began the transaction, and releases the GIL 
 the commit also keeps thread switches out of fast commits, which cost only a lock release and acquisition.
 """
 
-from __future__ import annotations
-
 import selectors
 import socket
 import threading

@@ -3,8 +3,6 @@
 Every such file in the working directory that Git does not ignore is checked, unless EXEMPT_LIST names it.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

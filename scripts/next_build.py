@@ -11,8 +11,6 @@ The patches are written as a maintainer would write them (see "Stored formats" i
 `python -m scripts.next_build DIR` writes the build for `horae chaos live --upgrade-to DIR`.
 """
 
-from __future__ import annotations
-
 import ast
 import os
 import shutil

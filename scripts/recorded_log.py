@@ -7,8 +7,6 @@ A recording holds encoded commands, so it does not change with the tests that it
 the command samples and random histories. It also describes the stored types and the limits, which a log cannot cover.
 """
 
-from __future__ import annotations
-
 import gzip
 import importlib
 import pkgutil

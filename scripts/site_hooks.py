@@ -4,8 +4,6 @@ Links are relative, so that they work in a clone. The site has no public reposit
 outside docs/ becomes a page under repository/. A link to a missing file is left unchanged for MkDocs to report.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from functools import partial

@@ -4,8 +4,6 @@ Replies are stored until the proposer acknowledges them, and a repeat gets the s
 or one from an older incarnation, is rejected.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Protocol

@@ -5,8 +5,6 @@ reply. An unexpected exception is rolled back and quarantines the job that trigg
 local error propagates, which stops the node before anything is committed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial

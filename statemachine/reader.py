@@ -3,8 +3,6 @@
 A read view sees the state as committed when it was opened. It pins LMDB pages, so keep it short-lived.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

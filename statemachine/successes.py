@@ -5,8 +5,6 @@ successful runs have covered everything. Each node of an `all_nodes` job has its
 success can raise it without leaving a gap, and a mark that is missing or old only repeats work.
 """
 
-from __future__ import annotations
-
 from itertools import chain, islice
 
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS

@@ -1,7 +1,5 @@
 """Tests that the cost of a create, a run and an idle minute stays within `tests/data/cost_budget.json`."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The files in deploy/ are accepted by systemd, Prometheus and Horae."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

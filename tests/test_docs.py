@@ -1,7 +1,5 @@
 """Links, metrics, alerts and client methods named in the documentation exist."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

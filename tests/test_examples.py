@@ -1,7 +1,5 @@
 """Every target type has an example, and every example is valid, listed and run by a test."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from pathlib import Path

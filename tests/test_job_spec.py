@@ -1,7 +1,5 @@
 """Every field of the job spec, and every target type, reaches each place that is derived from it."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The driver of `make qualify`, in a repository whose steps are cheap, and the soak's detection of leaks."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Large objects are freed without the garbage collector, which GC_THRESHOLDS lets run only rarely."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

@@ -1,7 +1,5 @@
 """Limits in different packages that must stay consistent, although the packages cannot share a constant."""
 
-from __future__ import annotations
-
 from horae_sdk._async.client import TIMEOUT_S
 from node.service.core.proposer import WRITE_TIMEOUT_S
 from node.service.core.reads import BARRIER_TIMEOUT_S

@@ -1,7 +1,5 @@
 """Every kind of long-lived connection sends keepalive probes before a NAT forgets it. The sockets are real."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

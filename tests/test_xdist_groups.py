@@ -1,7 +1,5 @@
 """Tests with real nodes share one pytest-xdist worker, because two clusters on two cores delay each other."""
 
-from __future__ import annotations
-
 import pytest
 
 TESTS = 8

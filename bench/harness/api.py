@@ -1,14 +1,12 @@
 """The load generator's view of a cluster: requests that are spread over all nodes, with or without retries."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import itertools
 import math
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -28,8 +26,6 @@ _RETRYABLE = frozenset({429, 502, 503, 504})
 _RESPONSE_HEAD = re.compile(rb"HTTP/1.1 (?P<status>\d+) .*?\r\nContent-Length: (?P<length>\d+)", re.DOTALL)
 
 Json = dict[str, Any]
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 
 class Refused(Exception):
@@ -110,7 +106,7 @@ class Api:
         """Return the value of a metric, summed over its labels, or NaN if the node does not report it."""
         try:
             _, text = await self.text("/metrics", node=node)
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             return math.nan
         values = [float(line.split()[-1]) for line in text.splitlines() if line.startswith((f"{name} ", f"{name}{{"))]
         return sum(values) if values else math.nan
@@ -123,7 +119,7 @@ class Api:
             while True:
                 try:
                     status, body = await self.once(method, path, node=node, json=json)
-                except (aiohttp.ClientError, OSError, TimeoutError):
+                except aiohttp.ClientError, OSError, TimeoutError:
                     status, body = 503, {}
                 if status < 400:
                     return body
@@ -144,7 +140,7 @@ class Api:
         return items
 
 
-async def spread(
+async def spread[Item, Result](
     items: Sequence[Item], work: Callable[[Item], Awaitable[Result]], *, at_once: int = CONNECTIONS_MAX
 ) -> list[Result]:
     """Run `work` on all items, `at_once` at a time, and return the results in order. Stops at the first failure."""

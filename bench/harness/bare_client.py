@@ -1,7 +1,5 @@
 """The baseline of the benchmarks: a separate process that only sends the same HTTP requests."""
 
-from __future__ import annotations
-
 import asyncio
 import statistics
 import subprocess

@@ -1,7 +1,5 @@
 """The interface of a benchmark, and the environment in which it runs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Time a `horae` command as its user would, including the start of its process."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Collection

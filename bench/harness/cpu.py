@@ -1,7 +1,5 @@
 """CPU time, memory and disk traffic of a cluster's processes, read from /proc."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Bulk job creation and run retrieval through the public API."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """A description of the machine and build, for benchmark reports."""
 
-from __future__ import annotations
-
 import os
 import platform
 import subprocess

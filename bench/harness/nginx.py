@@ -4,8 +4,6 @@ nginx delays responses with `auth_delay` and turns the resulting 401 into a 200,
 directive takes no variable, so each delay has its own location.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import subprocess

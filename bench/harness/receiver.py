@@ -1,7 +1,5 @@
 """The HTTP target of the benchmarks: nginx, whose access log records when each callback arrived."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Benchmark measurements and their statistics."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The history benchmarks: the size of the database under steady load, and the time to read archived runs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 The API cannot create months of history in minutes, so this module bypasses it. It uses the node's own file writer.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Iterator, Mapping

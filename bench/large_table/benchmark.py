@@ -1,7 +1,5 @@
 """The large-table benchmark: lists, a burst, status, verify, a restart and a rebuilt node with millions of jobs."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Through the API, every node applies every create, which takes most of an hour. H
 commands without a log, and each member starts from a copy, as it does after a restore. Only the audit log stays empty.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """The mission benchmark: the design load on its whole table, minute after minute."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import secrets

@@ -1,7 +1,5 @@
 """The jobs of the design load, and the rows that their tick of the day before has left."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field

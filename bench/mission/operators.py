@@ -1,7 +1,5 @@
 """The activities beside the load: the dashboard's requests, commands, a kill of the leader and a backup."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The least time in which any sender could deliver a workload. No term depends on Horae."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """The verdict on a random workload. All times are seconds, counted from the first tick."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import defaultdict

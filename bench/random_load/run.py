@@ -1,7 +1,5 @@
 """Run one random workload on a new cluster with default settings."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

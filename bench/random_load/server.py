@@ -1,7 +1,5 @@
 """The server of one drawn host. nginx cannot imitate limited workers, so this is a minimal asyncio protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

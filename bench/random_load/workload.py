@@ -1,7 +1,5 @@
 """The hosts and jobs that a seed stands for. All times are seconds, counted from the first tick."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from dataclasses import dataclass, field, replace

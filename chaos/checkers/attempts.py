@@ -1,7 +1,5 @@
 """Checkers for claims, fencing tokens, attempt results and asynchronous completion."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from chaos.history.allowances import MAINTENANCE_S

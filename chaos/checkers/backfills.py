@@ -1,7 +1,5 @@
 """Checkers for backfills, and for the args and overlap policy that a backfill or manual run may override."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime

@@ -4,8 +4,6 @@ The reason that Horae records only selects the rule. The evidence must come from
 the target. The rules are those of docs/concepts/delivery.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 

@@ -1,7 +1,5 @@
 """Checkers for the end of a test: final state, recovery after healing, termination and resource leaks."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import pairwise

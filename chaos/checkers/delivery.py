@@ -3,8 +3,6 @@
 They never read a run's own `attempt`, `attempts` or `attempts_max`, because those are under test.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

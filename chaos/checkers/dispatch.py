@@ -1,7 +1,5 @@
 """Checkers for dispatch: overlap policies, concurrency limits, quotas, the order of catch-up runs, and placement."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterator, Mapping

@@ -3,8 +3,6 @@
 A lost or stuck run is left to the general checkers, and the delay of other groups to `isolation`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import pairwise

@@ -3,8 +3,6 @@
 Timing is checked only in fault-free windows: before the first fault, and after recovery.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from http import HTTPStatus
 

@@ -4,8 +4,6 @@ The model reads definitions from the log, which is sound only because `stored_jo
 the requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from math import inf
 from typing import Any

@@ -1,7 +1,5 @@
 """Checkers for sessions and attempt leases: an attempt survives routine events, and is dead before redelivery."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from chaos.checkers.attempts import RUN_TIMEOUT

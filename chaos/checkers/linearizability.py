@@ -6,38 +6,32 @@ call takes effect only when a return needs it. If no configuration explains a re
 The search is exponential in the worst case, so it stops at a limit and reports an unknown result.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 CONFIGURATIONS_MAX = 200_000
 """Search limit for one object. A typical history needs a few configurations per call."""
 
-State = TypeVar("State", bound=Hashable)
-Act = TypeVar("Act")
-Act_contra = TypeVar("Act_contra", contravariant=True)
 
-
-class Model(Protocol[State, Act_contra]):
+class Model[State: Hashable, Act](Protocol):
     """Sequential specification of an object."""
 
     @property
     def initial(self) -> State: ...
 
-    def after(self, state: State, act: Act_contra) -> State | None:
+    def after(self, state: State, act: Act) -> State | None:
         """Return the state after `act`, or None if `act` is impossible in `state`."""
         ...
 
-    def is_read(self, act: Act_contra) -> bool:
+    def is_read(self, act: Act) -> bool:
         """Return whether `act` never changes the state. Such a call can be linearized as early as possible."""
         ...
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Call(Generic[Act]):
+class Call[Act]:
     """One call. If its outcome is unknown, `returned_s` is infinite: it may take effect at any time, or never."""
 
     invoked_s: float
@@ -50,7 +44,7 @@ class Call(Generic[Act]):
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Linearized(Generic[State, Act]):
+class Linearized[State: Hashable, Act]:
     """Result of a search.
 
     `unexplained` is the first return that no order explains, and `states` are the states that were possible before it.
@@ -63,7 +57,7 @@ class Linearized(Generic[State, Act]):
 
 
 @dataclass(frozen=True, slots=True)
-class _Configuration(Generic[State]):
+class _Configuration[State: Hashable]:
     """A possible state, with the pending calls that have already taken effect.
 
     `done` holds the calls that will return later, and `lost` the calls that never return.
@@ -74,7 +68,7 @@ class _Configuration(Generic[State]):
     lost: frozenset[int]
 
 
-def linearize(
+def linearize[Act, State: Hashable](
     calls: Sequence[Call[Act]], model: Model[State, Act], configurations_max: int = CONFIGURATIONS_MAX
 ) -> Linearized[State, Act]:
     """Search for a sequential order of `calls` that `model` allows. The model must not use None as a state.
@@ -96,14 +90,14 @@ def linearize(
     return Linearized()
 
 
-def _events(calls: Sequence[Call[Act]]) -> Iterable[tuple[int, bool]]:
+def _events[Act](calls: Sequence[Call[Act]]) -> Iterable[tuple[int, bool]]:
     """Return (call number, is a return) in time order, with invocations first on a tie."""
     events = [(call.invoked_s, False, number) for number, call in enumerate(calls)]
     events += [(call.returned_s, True, number) for number, call in enumerate(calls) if not call.is_lost]
     return [(number, returns) for _, returns, number in sorted(events)]
 
 
-class _Search(Generic[State, Act]):
+class _Search[State: Hashable, Act]:
     """Breadth-first search. It is abandoned when `budget`, the configurations left to visit, falls below zero."""
 
     def __init__(self, calls: Sequence[Call[Act]], model: Model[State, Act], configurations_max: int) -> None:
@@ -151,7 +145,7 @@ class _Search(Generic[State, Act]):
                 yield _Configuration(state, found.done | {number}, found.lost)
 
 
-class _MinimalSet(Generic[State]):
+class _MinimalSet[State: Hashable]:
     """Set of configurations without redundant ones.
 
     A configuration is redundant if another differs only in having applied fewer lost calls, because those can still

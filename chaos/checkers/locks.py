@@ -1,7 +1,5 @@
 """The checker for locks whose holder did not confirm its end. The other limits are in groups.py and dispatch.py."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Checkers for notifications: every subscribed event is delivered at least once, and nothing else is."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from http import HTTPStatus
 from itertools import groupby, pairwise

@@ -4,8 +4,6 @@ Limits come from the clients' requests. The log tells which runs used them up, a
 same rules, so a run that keeps a place for too long is reported itself.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import cache

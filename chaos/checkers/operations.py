@@ -1,7 +1,5 @@
 """Checkers for the effects of client operations: cancel, pause, resume, update, delete, redrive and dismiss."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """The checker that applies the model of docs/concepts/policies.md."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from chaos.history.events import History, Violation

@@ -1,7 +1,5 @@
 """Checkers for progress: due work reaches its target whenever it can, in the promised order and on the right node."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import pairwise

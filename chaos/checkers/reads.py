@@ -5,8 +5,6 @@ must be linearizable. A local read is backdated by the staleness that it reports
 index, which gives a second order to check.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

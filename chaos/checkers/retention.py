@@ -1,7 +1,5 @@
 """Checkers for run history: runs are pruned only when they expire, and are archived only in durable files."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter

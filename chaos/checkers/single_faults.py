@@ -1,7 +1,5 @@
 """Checkers for a fault that hits a healthy cluster alone, under the steady workload."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from itertools import product
 from math import inf

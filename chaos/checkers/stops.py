@@ -4,8 +4,6 @@ Only the receiver's records, in true time, and the clients' requests decide whet
 observer's reads of the public API decide whether that was reported. The log and the final states are not used.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

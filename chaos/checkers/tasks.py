@@ -1,7 +1,5 @@
 """Checkers for the rules that only tasks have. Other checkers treat a pull as a claim, and a function as a call."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 All times are compared with the true clock, which the history has and the nodes do not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The list of checkers, and the verdict that they give on each guarantee."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal

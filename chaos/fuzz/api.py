@@ -1,7 +1,5 @@
 """The real HTTP API of a node, over connections in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -4,8 +4,6 @@ Random jobs rarely do: another setting, an update or a fault usually decides fir
 job has only the settings of one promise, nothing disturbs it, and the seed draws the values. The checkers are the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, get_args
 

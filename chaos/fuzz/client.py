@@ -1,7 +1,5 @@
 """Play a scenario against a cluster, and record the acknowledged requests in a Model."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

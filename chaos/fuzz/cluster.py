@@ -4,14 +4,12 @@ A fake log applies each proposal once, after a short delay, while there is a lea
 (chaos/sim has those), a minute of cluster time takes a fraction of a second.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager, closing
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from chaos.fuzz.target import Alerts, Notification, Webhooks
 from chaos.history.events import Outage
@@ -64,8 +62,6 @@ LINK_S = 0.001
 """Mean latency between nodes, outside the log."""
 CALL_S = 30.0
 """Client request timeout, in virtual seconds."""
-
-T = TypeVar("T")
 
 
 class MemoryCluster:
@@ -196,13 +192,13 @@ class MemoryCluster:
         self.loop.call_soon(member.node.runtime.runner.report_stall, stall, context=member.process.context)
         self.run(0.2)
 
-    async def call_node(self, name: str, call: Callable[[Scheduler], Awaitable[T]]) -> T:
+    async def call_node[T](self, name: str, call: Callable[[Scheduler], Awaitable[T]]) -> T:
         """Call a node's services from another node. Raises NodeUnreachable."""
         if (node := self.nodes[name].node) is None:
             raise NodeUnreachable(definite=True)
         return await call(node.service)
 
-    def wait_for(self, request: Coroutine[Any, Any, T]) -> T | None:
+    def wait_for[T](self, request: Coroutine[Any, Any, T]) -> T | None:
         """Let time pass until a client's request has finished. Returns None after CALL_S."""
         task: asyncio.Task[T] = self._client_process.context.run(self.loop.create_task, request)
         deadline_s = self.now_s + CALL_S

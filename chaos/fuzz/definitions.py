@@ -1,7 +1,5 @@
 """Generate the values of job fields and target options."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Callable
 from random import Random

@@ -5,8 +5,6 @@ interact more often, and the model has to accept fewer reasons for a skipped tic
 tokens.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from chaos.fuzz.boundaries import boundary_scenario

@@ -1,7 +1,5 @@
 """The History of a scenario, in the form that the simulator and the live harness record."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Invariants of the state machine's tables, which must hold after every apply."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import AbstractContextManager
 from functools import cache

@@ -1,7 +1,5 @@
 """The client's record of a scenario. Times are Unix milliseconds."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

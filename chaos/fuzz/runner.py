@@ -1,7 +1,5 @@
 """Run scenarios, search seeds for one that fails, and shrink it."""
 
-from __future__ import annotations
-
 import logging
 import traceback
 from collections import deque

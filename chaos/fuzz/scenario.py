@@ -22,8 +22,6 @@ The cluster requires tokens if any step has a caller: a token's name, or one of 
 `sign_on.CALLERS`. The other steps then use a bootstrap token.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass

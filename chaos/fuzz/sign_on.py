@@ -1,7 +1,5 @@
 """The fuzzer's callers from single sign-on, and their identity provider in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from typing import Any

@@ -7,8 +7,6 @@ uneven (it fails on n2), never (a failure with Horae-Retry), gone (one with stat
 HTTP attempts go through the real executor, over connections in memory. The path `/moved/STATUS/HOST` redirects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

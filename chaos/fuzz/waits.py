@@ -1,7 +1,5 @@
 """Generate a job whose ticks wait beyond their grace, which random jobs rarely do."""
 
-from __future__ import annotations
-
 from chaos.fuzz.definitions import JOB_FIELDS, START_S, Draw
 from chaos.fuzz.scenario import Json, Step
 

@@ -1,7 +1,5 @@
 """The type of every tolerance in a checker, and the tolerances that several checkers share."""
 
-from __future__ import annotations
-
 from typing import Self
 
 MEASUREMENT = "concepts/chaos.md#allowances"

@@ -1,7 +1,5 @@
 """Reference implementation of calendar exclusion, independent of Horae's."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The timeline of a test: its faults, and the settings that its clients requested."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from math import inf

@@ -5,8 +5,6 @@ injected faults and the final states. Fields named `*_s` are seconds on the test
 milliseconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from http import HTTPStatus

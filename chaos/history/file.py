@@ -4,8 +4,6 @@ Each event is one JSON line, `{"kind": ..., "value": ...}`. The last line holds 
 Infinite times are written as `Infinity`, as Python's json module does.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import fields, replace

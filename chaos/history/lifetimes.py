@@ -1,7 +1,5 @@
 """The life of each run on the true clock: when it was due, its claims and calls, and its end."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import cached_property
 from math import inf

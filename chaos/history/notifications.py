@@ -1,7 +1,5 @@
 """Behaviour shared by the simulated and live notification receivers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Sets of moments on the test clock, stored as the bits of an integer so that set operations are cheap."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from math import inf

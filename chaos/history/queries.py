@@ -1,7 +1,5 @@
 """History queries that several checkers share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 It tests every minute in a range against the wall clock, and supports only the expressions that the workload uses.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Sequence

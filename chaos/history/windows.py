@@ -1,10 +1,7 @@
 """Fault windows: the node, period and size of the error that a fault excuses. Times are on the test clock."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
-from typing import TypeVar
 
 from chaos.history.allowances import JITTER_S, MEASUREMENT, Allowance
 from chaos.history.events import History, SessionOpened, TargetCall, Window
@@ -23,10 +20,8 @@ RESUME_KILL_S = Allowance(1.0, _SUSPENSION, "within a second of resuming")
 RESUME_START_S = Allowance(0.5, _SUSPENSION, "a call that it was about to send")
 EARLY_S = Allowance(0.1, MEASUREMENT, "a suspension within 0.1 s")
 
-_W = TypeVar("_W", bound=Window)
 
-
-def during(windows: Iterable[_W], from_s: float, until_s: float, node: str | None = None) -> list[_W]:
+def during[W: Window](windows: Iterable[W], from_s: float, until_s: float, node: str | None = None) -> list[W]:
     """Return the windows that overlap a closed period, on one node or on any."""
     return [one for one in windows if one.from_s <= until_s and from_s <= one.until_s and node in (None, one.node)]
 

@@ -3,8 +3,6 @@
 Each task calls the recording target, which therefore also sees the end of a function whose process is killed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The hostile-tenant workload against real nodes: a token per team, and the attacks that need real HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import random

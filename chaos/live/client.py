@@ -1,7 +1,5 @@
 """The workload's Scheduler interface, implemented over a live node's HTTP API."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 

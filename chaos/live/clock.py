@@ -1,7 +1,5 @@
 """Per-node wall clocks through libfaketime."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Each node runs in its own network namespace, or all run on loopback.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """Starve a process of CPU time with a cgroup quota, as a container's CPU limit does. It needs root."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Failing disks: a small one that can be filled or lose power, and damage to an LMDB data file."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import random

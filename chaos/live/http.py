@@ -1,7 +1,5 @@
 """The live run's HTTP session, its admin token, and its requests to one node."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from pathlib import Path
@@ -62,7 +60,7 @@ class NodeHttp(NodeClient):
             response = await self.send(method, path, data=data, headers=sent | (headers or {}), trace_request_ctx=sends)
         except aiohttp.ClientConnectorError:
             raise NodeUnreachable(definite=not sends) from None
-        except (aiohttp.ClientError, OSError):
+        except aiohttp.ClientError, OSError:
             raise NodeUnreachable(definite=False) from None
         if response.status >= 300:
             raise ErrorResponse(response.status, response.json())

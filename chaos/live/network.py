@@ -4,8 +4,6 @@ Names include the harness's process ID, so concurrent runs do not collide. A par
 isolated node still reaches its targets and clients, which is the case that leases must handle.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import os

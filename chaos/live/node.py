@@ -1,7 +1,5 @@
 """A supervised `horae serve` process. Like systemd, the supervisor restarts it whenever it exits."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -174,7 +172,7 @@ def _resource_usage(pid: int) -> dict[str, int] | None:
             "threads": int(status["Threads"]),
             "rss_bytes": int(status["VmRSS"].split()[0]) * 1024,
         }
-    except (OSError, KeyError):
+    except OSError, KeyError:
         return None
 
 

@@ -3,8 +3,6 @@
 Victims are drawn as roles ("leader", "any") and resolved when the fault starts, because the leader is not known before.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass

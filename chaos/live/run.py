@@ -1,14 +1,12 @@
 """A live run: inject faults, heal them, wait for convergence, and check the history with the simulator's checkers."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 import msgspec
@@ -62,8 +60,6 @@ SLOW_COMMIT_S = 1.0
 """All processes share one machine, which may be busy."""
 POLL_EVERY_S = 0.2
 HISTORY_NAME = "history.jsonl"
-
-CallEvent = TypeVar("CallEvent", TargetCall, TargetCallEnd)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -356,7 +352,9 @@ class LiveRun:
             accepted=received.accepted,
         )
 
-    def _located(self, events: Sequence[CallEvent], truth: Sequence[Truth]) -> list[CallEvent]:
+    def _located[CallEvent: (TargetCall, TargetCallEnd)](
+        self, events: Sequence[CallEvent], truth: Sequence[Truth]
+    ) -> list[CallEvent]:
         """Give the sink's events their run time and node. The caller is found by address or, on loopback, by claim."""
         cluster = self._cluster
         holders = {(one.run_id, one.token): one.node for one in truth if isinstance(one, Claimed)}

@@ -1,7 +1,5 @@
 """The processes that members depend on in some runs: a reader for each member's log, and an S3 server."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -4,8 +4,6 @@ It writes each call to disk before it responds. The URL path selects the behavio
 `python -m chaos.live.sink HOST PORT FILE SEED`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

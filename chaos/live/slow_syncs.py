@@ -7,8 +7,6 @@ wrapper installs a seccomp filter and becomes the command. The kernel then holds
 it continue; see seccomp_unotify(2). An LMDB commit waits twice: in fdatasync, and in its meta page's O_DSYNC write.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """One job as the rules see it: its timeline, its ticks, and what became of its runs."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from math import inf

@@ -1,7 +1,5 @@
 """The model's verdict on a history."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Calendars and `max_runs`, which keep ticks from running. See "Ticks" and "Update a job"."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 

@@ -1,7 +1,5 @@
 """The rules for ticks that could not fire in time. See "Missed ticks" and "Pause and resume"."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 

@@ -4,8 +4,6 @@ The history does not say when a run left its job's queue. The earliest possible 
 only the latest forbids a start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from operator import attrgetter
 

@@ -1,7 +1,5 @@
 """The rules for a run that is due while an earlier one is unfinished. See "Overlapping runs"."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 

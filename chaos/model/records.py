@@ -1,7 +1,5 @@
 """The records of ticks, and the earliest time of a call. See "Ticks"."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from math import inf

@@ -1,7 +1,5 @@
 """The justification of each skipped or cancelled run. The recorded reason only selects the rule."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from math import inf, nextafter
 

@@ -1,7 +1,5 @@
 """The ticks that follow from a timeline, and when each is due. See "Ticks"."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise

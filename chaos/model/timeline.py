@@ -1,7 +1,5 @@
 """A job's timeline: its successive definitions, and its pauses. See "Ticks" and "Pause and resume"."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import groupby, pairwise

@@ -5,8 +5,6 @@
 3. An outage has blurred edges. The cluster may have stopped while it was `disturbed`, and certainly did in `stops`.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ At any other time, a due run must start unless it lacks something that jobs shar
 its own cluster, and subtracts them from `idle`.
 """
 
-from __future__ import annotations
-
 from chaos.history.lifetimes import Lifetime
 from chaos.history.periods import ALWAYS, NEVER, Periods, during, union
 from chaos.model.job import Job

@@ -1,7 +1,5 @@
 """Events of the history archive, and the runs that its files hold."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any

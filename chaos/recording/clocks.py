@@ -1,7 +1,5 @@
 """The record of the periods in which wall clocks were wrong."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import replace
 from math import inf

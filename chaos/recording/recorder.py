@@ -4,8 +4,6 @@ RecordingMachine wraps each node's state machine and reports every apply to a sh
 index becomes history events; later applies are compared with it.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Read and compare the committed Raft entries in the data directories of a running cluster."""
 
-from __future__ import annotations
-
 import bisect
 import sys
 from collections.abc import Iterator
@@ -96,7 +94,7 @@ class Replica:
             try:
                 self._log = LogReader(self._path)
                 self._state = StateReader(self._log.environment)
-            except (LogMissing, StateMissing):
+            except LogMissing, StateMissing:
                 self.close()
                 return False
             self._inode = inode

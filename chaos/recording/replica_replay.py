@@ -1,7 +1,5 @@
 """Replay the log of a live run through a local state machine, to get its history events and reference digests."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Read the state of a simulated or live node into history values."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 

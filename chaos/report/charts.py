@@ -1,7 +1,5 @@
 """Start delay and resource usage charts."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """HTML and SVG element builders. Text is escaped on output, so a history cannot inject markup."""
 
-from __future__ import annotations
-
 from xml.etree.ElementTree import Element, tostring
 
 Child = Element | str | int | float | None

@@ -1,7 +1,5 @@
 """The HTML report: a self-contained page that shows a history and the checkers' verdict."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Chart scales and axis labels."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

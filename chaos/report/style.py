@@ -1,7 +1,5 @@
 """The report's stylesheet. It is responsive, has light and dark themes, and loads no external resources."""
 
-from __future__ import annotations
-
 NODE_COLOURS = 5
 """Number of node colours (classes node-0 to node-4). Further nodes reuse them."""
 

@@ -1,7 +1,5 @@
 """The timeline chart: leaders, outages, faults, requests and start delays."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from xml.etree.ElementTree import Element
 

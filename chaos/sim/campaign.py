@@ -1,7 +1,5 @@
 """Campaigns: run the simulation of a seed and check its history."""
 
-from __future__ import annotations
-
 import gc
 import shutil
 import tempfile

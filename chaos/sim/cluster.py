@@ -3,8 +3,6 @@
 A simulation injects faults, heals them, and waits for the cluster to converge. A seed always gives the same trace.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Coroutine, Mapping, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ Each fault is a function that takes the injector, draws all its parameters at on
 generator is seeded from the seed and the fault's number, so omitting faults (`Plan.only`) does not change the others.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import re

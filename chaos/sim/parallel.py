@@ -1,7 +1,5 @@
 """Parallel campaigns: run seeds in a pool of worker processes."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import os

@@ -1,7 +1,5 @@
 """Simulation parameters. Each seed draws its own, so seeds differ in configuration as well as in event order."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple

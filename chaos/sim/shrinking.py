@@ -3,8 +3,6 @@
 A fault's parameters depend only on the seed and the fault's number, so removing one does not change the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 

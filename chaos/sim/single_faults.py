@@ -4,8 +4,6 @@ Each function injects a fault for the given seconds, or until the cluster is hea
 given node is the only one. A kind without a function here is injected as in a random schedule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -4,8 +4,6 @@ The limits never change, and outlast the faults. The progress checkers therefore
 that a fault has leaked.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

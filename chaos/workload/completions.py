@@ -4,8 +4,6 @@ Each attempt is a separate client. Most report success once. Others report failu
 stay silent, report after the timeout, report twice, or report before the 202 is sent.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from chaos.workload.requests import Requests

@@ -1,7 +1,5 @@
 """The concurrency group workload: jobs that ask for more than their groups allow, while operators change the limits."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ These attacks also run in the simulator. `chaos.live.attacks` adds those that ne
 `chaos.checkers.isolation` checks the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Random job definitions: intervals, one-offs, cron schedules near clock changes, and invalid jobs."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping
 from datetime import UTC, datetime

@@ -4,8 +4,6 @@ Whenever a node is partitioned, it is running attempts that outlast its lease, a
 that are about to change.
 """
 
-from __future__ import annotations
-
 import asyncio
 from itertools import cycle
 

@@ -1,7 +1,5 @@
 """The name workload: clients that write the same job names at the same time, and one that repeats its reminders."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from itertools import count

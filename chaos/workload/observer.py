@@ -1,7 +1,5 @@
 """A client that records what an operator would see: each job's health, and each member's findings."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any
@@ -62,5 +60,5 @@ class Observer:
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 return await self._send(node, call)
-        except (TimeoutError, NodeUnreachable, HoraeError):
+        except TimeoutError, NodeUnreachable, HoraeError:
             return None

@@ -1,7 +1,5 @@
 """Job definitions with rarer policies: schedule limits, catch-up, calendars and auto-pause."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Sending client requests, with retries on other nodes, and recording them as operations."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """The workload for single faults: jobs that nothing but a fault can delay, and that cause no finding of their own."""
 
-from __future__ import annotations
-
 from chaos.workload.workload import Client
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget

@@ -1,7 +1,5 @@
 """The task jobs of the default workload. Each task is named after the script that it runs."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """The default workload: clients that send a random mix of API requests to all nodes and record the results."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

@@ -1,7 +1,5 @@
 """Environment variables of command and container attempts, and the gRPC metadata that corresponds to them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

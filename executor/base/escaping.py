@@ -3,8 +3,6 @@
 A `Syntax` gets the literal texts before, between and after the values, and yields the escape for each value.
 """
 
-from __future__ import annotations
-
 import html
 import json
 from collections.abc import Callable, Iterator, Sequence
@@ -105,6 +103,6 @@ def _is_json_document(text: str) -> bool:
 def _is_json(text: str) -> bool:
     try:
         msgspec.json.decode(text, type=msgspec.Raw)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True

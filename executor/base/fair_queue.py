@@ -1,17 +1,11 @@
 """A queue in which flows, such as teams, take turns, so that one flow's backlog does not delay the others."""
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Hashable, Iterable, Iterator
 from itertools import chain
-from typing import Generic, TypeVar
-
-Flow = TypeVar("Flow", bound=Hashable)
-Item = TypeVar("Item")
 
 
-class FairQueue(Generic[Flow, Item]):
+class FairQueue[Flow: Hashable, Item]:
     """A round-robin queue of FIFO flows. A turn ends when its items have cost `quantum`, or the flow is empty."""
 
     __slots__ = ("_length", "_quantum", "_spent", "flows")
@@ -83,7 +77,7 @@ class FairQueue(Generic[Flow, Item]):
         """Remove an item and return whether it was queued. The time is proportional to its position in the flow."""
         try:
             self.flows[flow].remove(item)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return False
         self._length -= 1
         if not self.flows[flow]:

@@ -4,8 +4,6 @@ A helper is a module that runs in a new interpreter. This module imports nothing
 call `die_with_parent` before its slower imports.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib

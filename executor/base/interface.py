@@ -1,7 +1,5 @@
 """The executor interface: an Assignment goes in and an Outcome comes out."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

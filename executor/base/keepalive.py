@@ -4,8 +4,6 @@ NAT gateways and load balancers forget idle flows without telling either end: Az
 sends its first probe only after two hours.
 """
 
-from __future__ import annotations
-
 import socket
 from typing import Any
 

@@ -4,8 +4,6 @@ This prevents accidents, such as a target that echoes its request or environment
 encode a secret in any way.
 """
 
-from __future__ import annotations
-
 import base64
 import html
 import json
@@ -227,7 +225,7 @@ class MaskedOutput:
         self._output.write(bytes(result))
 
 
-def _prefix_length(first: AnyStr, second: AnyStr) -> int:
+def _prefix_length[AnyStr: (bytes, str)](first: AnyStr, second: AnyStr) -> int:
     return len(commonprefix([first, second]))  # noqa: RUF071  (not paths)
 
 

@@ -1,7 +1,5 @@
 """The process's limit on open files. A node raises it for its connections, but commands must not inherit that."""
 
-from __future__ import annotations
-
 import resource
 from functools import cache
 

@@ -1,7 +1,5 @@
 """Labels and marks that identify the processes and containers of a node."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import secrets

@@ -4,14 +4,11 @@ The cost of a byte depends on the target (chunk sizes, secrets to mask), so the 
 processed immediately while the budget lasts. After that, streams queue and teams take turns.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import TypeVar
 from weakref import WeakKeyDictionary
 
 from executor.base import watchdog
@@ -32,7 +29,6 @@ TURN_CHARGE_MAX_S = 0.1
 SLICE_BYTES = 2048
 """Bytes processed between two checks of the elapsed time."""
 
-T = TypeVar("T")
 CURRENT_TEAM: ContextVar[str] = ContextVar("current_team", default="")
 """The team that is charged for the streams that this task creates."""
 CURRENT_RUN: ContextVar[str | None] = ContextVar("current_run", default=None)
@@ -110,7 +106,7 @@ async def write_paced(data: bytes, consume: Callable[[bytes], None]) -> None:
         raise errors[0]
 
 
-async def call_paced(function: Callable[[], T]) -> T:
+async def call_paced[T](function: Callable[[], T]) -> T:
     """Call `function` once the current team may use the CPU budget, and charge its time to that budget."""
     results: list[T] = []
     await write_paced(b"\0", lambda _: results.append(function()))

@@ -4,8 +4,6 @@ The event loop's `getaddrinfo` runs only a few lookups at a time, so a few names
 delay the requests of every team.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

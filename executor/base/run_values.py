@@ -9,8 +9,6 @@ Values are never empty and consist of letters, digits and `.:_-`, starting with 
 in a URL's path or query, a header, a JSON string, a form or a shell command, and cannot form a secret reference.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple

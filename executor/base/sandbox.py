@@ -4,8 +4,6 @@ A path counts only if the command names it or complains about it, and if this pr
 those of process 1. A node without a sandbox, or in a container, therefore never gets the blame.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Sequence

@@ -8,8 +8,6 @@ Any other `$` or `{` is left unchanged, except in a run value (run_values.py).
 Validation and expansion look at the same fields.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial

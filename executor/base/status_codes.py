@@ -1,7 +1,5 @@
 """Parse the lists of HTTP statuses, exit codes and gRPC status codes in `success_codes` and `no_retry_codes`."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import NamedTuple

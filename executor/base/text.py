@@ -1,7 +1,5 @@
 """Text helpers: attempt details as one short, printable line, and the head of an unparsed URL."""
 
-from __future__ import annotations
-
 import re
 
 DETAIL_CHARS_MAX = 240

@@ -1,19 +1,13 @@
 """A thread pool that shrinks again. `ThreadPoolExecutor` keeps every thread that an outage made it start."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import partial
-from typing import ParamSpec, TypeVar
 
 IDLE_S = 0.2
 """Time after which an idle thread ends. It also delays the exit of the process."""
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 
 class ThreadPool(Executor):
@@ -25,7 +19,7 @@ class ThreadPool(Executor):
         self._calls: deque[Callable[[], None]] = deque()
         self._changed = threading.Condition()
 
-    def submit(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         future: Future[T] = Future()
         with self._changed:
             if self._idle <= len(self._calls) and self._threads < self._threads_max:
@@ -49,7 +43,7 @@ class ThreadPool(Executor):
             del call  # Release its arguments and result.
 
 
-def _call(future: Future[T], function: Callable[[], T]) -> None:
+def _call[T](future: Future[T], function: Callable[[], T]) -> None:
     if future.set_running_or_notify_cancel():
         try:
             future.set_result(function())

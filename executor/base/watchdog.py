@@ -5,8 +5,6 @@ idle process is never woken, and a suspended process does not look stalled. A ca
 interrupted before it returns. Without `watching`, as in the simulator, nothing is interrupted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging
@@ -19,7 +17,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
 from contextvars import Context
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 STEP_MAX_S = 0.5
 """CPU time after which a step is interrupted. A lease allows a stall of about four times as much."""
@@ -36,7 +34,6 @@ STACK_FRAMES_MAX = 20
 STALLED_DETAIL = "interrupted, because processing this job's data stalled the node"
 _IMPORTER = "<frozen importlib._bootstrap>"
 
-T = TypeVar("T")
 logger = logging.getLogger(__name__)
 
 
@@ -93,7 +90,7 @@ async def wait(tenant: str) -> None:
         await asyncio.sleep(left_s)
 
 
-def call(tenant: str, subject: str | None, function: Callable[..., T], *arguments: Any) -> T:
+def call[T](tenant: str, subject: str | None, function: Callable[..., T], *arguments: Any) -> T:
     """Call a function as one step of a tenant. Raises Stalled. A caller with many such steps checks `pause_s` first.
 
     The function can be stopped anywhere, so it must release shared resources in `finally` or `with`. If calls are
@@ -105,13 +102,13 @@ def call(tenant: str, subject: str | None, function: Callable[..., T], *argument
         raise interrupt.for_caller() from None
 
 
-def _step(tenant: str, subject: str | None, function: Callable[..., T], arguments: tuple[Any, ...]) -> T:
+def _step[T](tenant: str, subject: str | None, function: Callable[..., T], arguments: tuple[Any, ...]) -> T:
     """The sampler finds this frame and reads its arguments. It exists only while `call` can catch the interrupt."""
     return function(*arguments)
 
 
 @types.coroutine
-def run(tenant: str, subject: str | None, work: Awaitable[T]) -> Generator[Any, None, T]:
+def run[T](tenant: str, subject: str | None, work: Awaitable[T]) -> Generator[Any, None, T]:
     """Await `work`, with the code between two suspensions as a step. Raises Stalled. Its own tasks are not covered."""
     steps = work.__await__()
     error: BaseException | None = None

@@ -1,7 +1,5 @@
 """One unary gRPC call, on a channel of its own. Messages are opaque bytes here; conversion.py converts them."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Mapping

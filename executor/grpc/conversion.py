@@ -4,8 +4,6 @@ The descriptors come from a job or a server, so they are untrusted. A few kiloby
 expand to gigabytes, inside library calls that cannot be interrupted. A process can be limited and killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess
@@ -90,7 +88,7 @@ class Converters:
                 converted = await asyncio.wait_for(_exchange(process.channel, conversion), TIMEOUT_S)
             except TimeoutError:
                 return Converted(error=f"the conversion between JSON and protobuf took more than {TIMEOUT_S:g} s")
-            except (OSError, msgspec.DecodeError):
+            except OSError, msgspec.DecodeError:
                 limits = f"{MEMORY_BYTES_MAX >> 20} MiB of memory or {CPU_S_MAX:g} s of CPU time"
                 return Converted(error=f"the conversion between JSON and protobuf crashed or exceeded {limits}")
             on_failure.pop_all()

@@ -1,7 +1,5 @@
 """The converter process: the only code that parses untrusted protobuf descriptors and messages (see conversion.py)."""
 
-from __future__ import annotations
-
 import json
 import resource
 import signal

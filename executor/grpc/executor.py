@@ -1,7 +1,5 @@
 """The executor for gRPC targets. It imports grpcio when it runs its first attempt."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

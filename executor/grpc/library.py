@@ -1,7 +1,5 @@
 """Load grpcio, which is optional, with settings that are safe in a node."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from importlib import import_module

@@ -5,8 +5,6 @@ obey proxy variables. Through the tunnel, the node's dialer applies the egress r
 TLS is still between gRPC and the server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Validation of gRPC targets. It needs neither grpcio nor protobuf."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator, Mapping
@@ -60,7 +58,7 @@ def _is_descriptor_set(text: str) -> bool:
 def _is_json(text: str) -> bool:
     try:
         msgspec.json.decode(text, type=msgspec.Raw)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return False
     return True
 

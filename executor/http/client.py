@@ -7,8 +7,6 @@ A request with a 1 KB body took 27 µs of CPU time with httptools 0.9, 91 µs wi
 7.49. Over HTTPS, it took 56, 246 and 184 µs. libcurl also computes handshakes on the event loop and resends POSTs.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect
 from collections import Counter, OrderedDict, deque

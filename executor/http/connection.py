@@ -1,7 +1,5 @@
 """One HTTP/1.1 connection to an untrusted server. llhttp parses the response, within size limits and a CPU budget."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import re

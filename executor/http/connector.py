@@ -6,8 +6,6 @@ measured time of the handshakes, and most requests of a burst get a released con
 That time depends on the system's OpenSSL settings: a resumed handshake took 0.9 ms with X25519 and 4.3 ms with P-384.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading
@@ -16,7 +14,6 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from executor.base.resolver import Resolver
@@ -37,8 +34,6 @@ QUANTUM_S = 0.025
 ACCEPT_TIMEOUT_S = 60.0
 """Time for a server to attend to a connection that its kernel has accepted. All of its workers may be busy."""
 HANDSHAKE_READ_BYTES = 32 * 1024
-
-T = TypeVar("T")
 
 
 class Connector:
@@ -162,7 +157,7 @@ class Connector:
         finally:
             del self._receiving[task]
 
-    def _compute(self, step: Callable[[], T], times_s: list[float]) -> T:
+    def _compute[T](self, step: Callable[[], T], times_s: list[float]) -> T:
         """Run a step in the team's thread, and append its CPU time. The team waits for what exceeds QUANTUM_S."""
         started_s = time.thread_time()
         try:

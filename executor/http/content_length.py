@@ -1,7 +1,5 @@
 """Reduce a repeated Content-Length to one, as RFC 9110, 8.6 allows. llhttp rejects it, and has no setting for that."""
 
-from __future__ import annotations
-
 import re
 
 _INTERIM_STATUS = re.compile(rb"HTTP/\S+ 1(?!01)\d\d")

@@ -4,8 +4,6 @@ A proxy that is given a name may resolve it to an address that the rules deny. B
 the name, checks the address, and asks the proxy for a tunnel to that address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import os

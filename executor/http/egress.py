@@ -5,8 +5,6 @@ Link-local and metadata addresses are therefore blocked by default. The rules ar
 the address in use. That covers DNS rebinding, redirects and unusual spellings (decimal, hex, IPv4 inside IPv6).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Iterator

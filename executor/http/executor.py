@@ -4,14 +4,12 @@ An attempt sends at most one request, plus one per redirect if the job follows r
 with a new attempt number. The response body is streamed to the run log.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 from executor.base import watchdog
 from executor.base.interface import Assignment, CallObserver, Cancellable, Outcome, OutcomeKind, OutputSink
@@ -49,8 +47,6 @@ _GATEWAY_TIMEOUTS = (504, 524)
 _PROXY_STATUSES = frozenset({400, 401, 403, 407, 408, 429, *range(500, 600)})
 """The statuses of a forward proxy's own error pages, which look like responses of the target."""
 
-T = TypeVar("T")
-
 
 class HttpExecutor:
     """Runs HTTP targets. It can be created outside an event loop, but must be used in only one."""
@@ -72,7 +68,7 @@ class HttpExecutor:
     def prepare(self, target: Mapping[str, Any], args: bytes) -> PreparedCall | None:
         try:
             return build_call(target, args).prepare()
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             return None
 
     def warm_up(self, calls: Sequence[tuple[str, object, bool]], in_s: float) -> None:
@@ -255,7 +251,7 @@ class _Attempt(Request):
         else:
             self._submit()
 
-    def _step(self, step: Callable[[], T]) -> T | Outcome:
+    def _step[T](self, step: Callable[[], T]) -> T | Outcome:
         """Handle the job's or the target's data. An unexpected library error must fail the attempt, not the node."""
         try:
             return watchdog.call(self.team, self._assignment.run_id, step)
@@ -312,7 +308,7 @@ class _Attempt(Request):
         if observer is not None:
             observer.on_end(outcome)
 
-    async def _as_team(self, work: Awaitable[T]) -> T:
+    async def _as_team[T](self, work: Awaitable[T]) -> T:
         CURRENT_TEAM.set(self.team)
         CURRENT_RUN.set(self._assignment.run_id)
         return await watchdog.run(self.team, self._assignment.run_id, work)

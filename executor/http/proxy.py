@@ -1,7 +1,5 @@
 """The settings of a node's outbound HTTP proxy. `dialer.py` connects through it."""
 
-from __future__ import annotations
-
 import base64
 import ipaddress
 import re

@@ -10,8 +10,6 @@ success, and the retries would repeat whatever it did.
 A job must ask for redirects, because most turn a POST into a GET, whose response would look like completed work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from textwrap import shorten

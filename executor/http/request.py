@@ -3,8 +3,6 @@
 A job cannot override or add to the Horae-* and Idempotency-Key headers, which targets use for deduplication.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -196,7 +194,7 @@ def _url(text: str, own: Mapping[str, str]) -> tuple[URL, dict[str, str]]:
     """Parse the URL and move its credentials to an Authorization header, which redirects do not forward."""
     try:
         url, authorization = split_credentials(parse_url(text))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise ValueError("its url cannot be parsed") from None
     if authorization and any(name.lower() == "authorization" for name in own):
         raise ValueError("it has both credentials in the url and an Authorization header")

@@ -1,7 +1,5 @@
 """Request signatures according to Standard Webhooks, version 1 (standardwebhooks.com), and of Horae's headers."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hmac
@@ -28,7 +26,7 @@ def signing_key(secret: str) -> bytes:
         return _plain_key(secret)
     try:
         key = base64.b64decode(secret.removeprefix(PREFIX), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise ValueError(f"is not base64 after {PREFIX}; {_FORMS}") from None
     if not KEY_BYTES_MIN <= len(key) <= KEY_BYTES_MAX:
         raise ValueError(f"has a key of {len(key)} bytes; {_FORMS}")

@@ -1,7 +1,5 @@
 """TLS for targets: the validation of their settings, the contexts built from them, and resumable connections."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import os
@@ -210,7 +208,7 @@ def _certificate_error(text: str) -> str | None:
 
     try:
         x509.load_pem_x509_certificates(text.encode())
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return "is not a PEM certificate; use the file's text, starting with -----BEGIN CERTIFICATE-----"
     return None
 
@@ -224,7 +222,7 @@ def _key_error(text: str) -> str | None:
         key = load_pem_private_key(text.encode(), None, unsafe_skip_rsa_key_validation=True)
     except TypeError:
         return "is encrypted; remove its passphrase with `openssl pkey`"
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return "is not a PEM private key; store the text of the key file in the secret"
     if isinstance(key, ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey):
         return None

@@ -4,8 +4,6 @@ A valid path and query stay byte for byte as written. yarl would normalize their
 their meaning and breaks signed URLs, so it parses only the authority.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import NamedTuple
@@ -74,7 +72,7 @@ def parse_url(text: str) -> URL:
         url = with_target(URL(scheme + authority), _encode_invalid(path + query))
         has_host = url.host and url.port  # yarl validates lazily
         split_credentials(url)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise InvalidUrl("is not a valid URL") from None
     if not has_host:
         raise InvalidUrl("has no host; write an absolute URL such as https://example.com/hook")

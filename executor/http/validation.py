@@ -1,7 +1,5 @@
 """Validation of HTTP targets when a job is created."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any

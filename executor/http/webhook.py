@@ -1,7 +1,5 @@
 """Send notification webhooks, under the same egress rules as HTTP targets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

@@ -5,15 +5,13 @@ Objects are plain JSON instead of the library's models, which would drop the fie
 Of the alternatives, lightkube 1.0 rejects the `v1` API of exec plugins, and kr8s 0.20 leaves the client key in /tmp.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re
 import ssl
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any
 from weakref import WeakSet
 
 import aiohttp
@@ -40,10 +38,9 @@ _DENIED = re.compile(r"denied (the )?request")
 """The verdict of an admission webhook or policy, which chooses its own status."""
 
 Json = dict[str, Any]
-Item = TypeVar("Item")
 
 
-class _Page(msgspec.Struct, Generic[Item]):
+class _Page[Item](msgspec.Struct):
     metadata: Json
     items: list[Item] | None = None
 
@@ -112,7 +109,9 @@ class KubernetesApi:
         if loading is not None and not loading.cancel() and not loading.cancelled() and loading.exception() is None:
             await loading.result()[1].close()
 
-    async def _fetch(self, method: str, path: str, query: dict[str, str], body: Json | None, kind: type[Item]) -> Item:
+    async def _fetch[Item](
+        self, method: str, path: str, query: dict[str, str], body: Json | None, kind: type[Item]
+    ) -> Item:
         with _as_unavailable():
             async with await self._send(method, path, query, body, REQUEST_TIMEOUT) as response:
                 return msgspec.json.decode(await response.read(), type=kind)

@@ -3,8 +3,6 @@
 The Job is polled instead of watched, so that there is no resource version to resume from.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The executor of kubernetes targets. Importing it needs the `kubernetes` extra."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Copy the logs of all containers of a Job's pods to the attempt's output."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The name and the manifest of an attempt's Job."""
 
-from __future__ import annotations
-
 import copy
 import math
 import re

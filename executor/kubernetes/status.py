@@ -1,7 +1,5 @@
 """Interpret the status of a Job and its pods. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple, TypedDict
 

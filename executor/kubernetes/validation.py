@@ -1,7 +1,5 @@
 """Validation of kubernetes targets: the structure that Horae relies on. The API server validates the rest."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Mapping

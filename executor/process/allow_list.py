@@ -1,7 +1,5 @@
 """The users and mounts that a node allows, and the teams that may use them."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from pathlib import PurePosixPath

@@ -1,7 +1,5 @@
 """Start a command under a reaper, and watch its output and exit without blocking the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -4,8 +4,6 @@ Each attempt runs one program with no shell and none of the node's environment. 
 its descendants have exited (reaper.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Set up the user, environment, directory and limits of a command, in the process that then executes it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator, Mapping

@@ -4,8 +4,6 @@ A container's name is known before it is created, and every call uses that name.
 two calls can therefore always remove its container. Orphaned containers are found by their labels.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
@@ -154,7 +152,7 @@ async def _copy(stream: aiohttp.StreamReader, output: OutputSink) -> None:
             await write_paced(data, write)
     except InvalidFrame as error:
         output.write(f"[{error}: the rest of the output is missing]\n".encode())
-    except (aiohttp.ClientError, OSError):
+    except aiohttp.ClientError, OSError:
         output.write(b"[the connection to the engine was lost: the rest of the output is missing]\n")
 
 

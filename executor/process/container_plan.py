@@ -1,7 +1,5 @@
 """Build the name, labels and create request of a container attempt."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any

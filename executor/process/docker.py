@@ -4,8 +4,6 @@ It uses aiohttp directly, because aiodocker decodes output as text, treats a bro
 engine's address from the environment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json
@@ -216,7 +214,7 @@ def _ignoring(status: int) -> Iterator[None]:
 async def _error_message(response: aiohttp.ClientResponse) -> str:
     try:
         return str(json.loads(await response.read())["message"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return f"HTTP {response.status}"
 
 

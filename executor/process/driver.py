@@ -1,7 +1,5 @@
 """The interface between the supervisor and the code that runs one type of process."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ Access is recorded by image ID, so another name does not bypass it. The engine s
 that knows its digest, so an error must never confirm a guessed ID.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from pathlib import Path

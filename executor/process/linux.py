@@ -1,7 +1,5 @@
 """Linux process calls that Python lacks, at least in builds for old systems such as conda-forge's."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

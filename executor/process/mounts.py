@@ -1,7 +1,5 @@
 """Check a container's mounts against the node's allow-list."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

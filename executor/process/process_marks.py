@@ -4,8 +4,6 @@ Every command starts with a mark in its environment, which its descendants inher
 reaper has the same mark in the name of its standard input, because a fork cannot change its initial environment.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -10,8 +10,6 @@ Reapers are forks, because a new interpreter would need files that an upgrade re
 subreaper for all commands could not tell whose orphan it has adopted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl
@@ -84,7 +82,7 @@ class ForkServer:
         with os.fdopen(linux.memory_file("launch", msgspec.msgpack.encode(launch)), "rb") as file, self._lock:
             try:
                 socket.send_fds(self._connect(), [b"L"], [file.fileno(), control, output])
-            except (ConnectionError, TimeoutError):
+            except ConnectionError, TimeoutError:
                 self.close()
                 socket.send_fds(self._connect(), [b"L"], [file.fileno(), control, output])
 

@@ -1,7 +1,5 @@
 """The system users that commands run as."""
 
-from __future__ import annotations
-
 import logging
 import os
 import pwd

@@ -1,7 +1,5 @@
 """Validation of container and command targets, when a job is created and again before each attempt."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 The supervisor masks the output itself, because a secret may change before a restarted node reads it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """The executor for commands and containers, which has a supervisor process run them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -163,7 +161,7 @@ class SupervisedExecutor:
         for path in Path(self._settings.owner.directory).glob(f"{self._settings.kind}.*.sock"):
             try:
                 connections.append(self._register(Connection.to_existing(path)))
-            except (ConnectionRefusedError, FileNotFoundError):  # left by a reboot, or copied with the directory
+            except ConnectionRefusedError, FileNotFoundError:  # left by a reboot, or copied with the directory
                 with contextlib.suppress(OSError):
                     path.unlink()
             except OSError as error:

@@ -1,7 +1,5 @@
 """The node's connection to one supervisor, and the start of a new supervisor."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

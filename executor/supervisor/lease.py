@@ -1,7 +1,5 @@
 """The clock of attempt leases, and the times at which an attempt is stopped before its lease expires."""
 
-from __future__ import annotations
-
 import time
 
 SHARE = 0.1

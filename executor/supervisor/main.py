@@ -4,8 +4,6 @@ The process detaches from the node and forks. The child is the supervisor. The p
 what it left behind. Both must import everything at start-up: pip replaces the files of a running supervisor.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import encodings.idna  # noqa: F401  (loaded on first use otherwise)

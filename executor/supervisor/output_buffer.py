@@ -1,7 +1,5 @@
 """The output of an attempt, kept in memory so that it can be replayed to a restarted node or to another member."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 HEAD_BYTES = 768 * 1024

@@ -4,10 +4,7 @@ An upgraded node attaches to the supervisor of the previous build. Fields with a
 change needs a new VERSION, and the node must keep speaking the old one to supervisors that announce it.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TypeVar
 
 import msgspec
 
@@ -17,7 +14,6 @@ VERSION = 1
 LENGTH_BYTES = 4
 MESSAGE_BYTES_MAX = 16 * 1024 * 1024
 
-T = TypeVar("T")
 Key = tuple[str, int]
 """The run id and fencing token of an attempt."""
 
@@ -86,10 +82,10 @@ def encode(message: Message) -> bytes:
     return len(body).to_bytes(LENGTH_BYTES) + body
 
 
-async def receive(reader: asyncio.StreamReader, decoder: msgspec.msgpack.Decoder[T]) -> T | None:
+async def receive[T](reader: asyncio.StreamReader, decoder: msgspec.msgpack.Decoder[T]) -> T | None:
     """Return the next message, or None if the connection was closed or the message is invalid."""
     try:
         size = int.from_bytes(await reader.readexactly(LENGTH_BYTES))
         return decoder.decode(await reader.readexactly(size)) if size <= MESSAGE_BYTES_MAX else None
-    except (OSError, EOFError, msgspec.DecodeError):
+    except OSError, EOFError, msgspec.DecodeError:
         return None

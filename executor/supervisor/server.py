@@ -4,8 +4,6 @@ Only the mode of its directory protects the socket. A command of the node's user
 command can also edit the database.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

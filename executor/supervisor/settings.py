@@ -1,7 +1,5 @@
 """The settings of a supervisor, which it receives as JSON on its command line."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Subcommands are imported on first use, so that `horae --help` starts quickly.
 """
 
-from __future__ import annotations
-
 import horae.cli.quiet_interrupt  # noqa: F401 (installs its hook on import, before the slow imports below)
 
 # isort: split

@@ -3,8 +3,6 @@
 Importing this module installs the hook. Once a command runs, click or the command handles the interrupt.
 """
 
-from __future__ import annotations
-
 import sys
 from types import TracebackType
 

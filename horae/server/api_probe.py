@@ -1,7 +1,5 @@
 """Check that this member can call the API of the others, which it needs for run logs and history files."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 

@@ -4,8 +4,6 @@ The stream follows the replicated table by entry number instead of listening for
 and continues in the same way after a failed write, a restart or a snapshot. The event loop only reads; a thread writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl
@@ -219,7 +217,7 @@ def _load_position(path: Path) -> tuple[str, int]:
     try:
         cluster, number = path.read_text().split()
         return cluster, int(number)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return "", 0
 
 

@@ -3,8 +3,6 @@
 A non-loopback listener needs TLS, and the API also needs tokens, unless the operator passes --insecure.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 from contextlib import suppress

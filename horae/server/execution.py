@@ -1,7 +1,5 @@
 """The settings and start-up steps for running attempts, which `horae serve` and `horae worker` share."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """The duties of process 1 in a container: reaping orphans and passing signals on."""
 
-from __future__ import annotations
-
 import os
 import signal
 

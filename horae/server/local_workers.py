@@ -1,7 +1,5 @@
 """The worker processes that `horae serve --local-workers` runs beside a member, and their entry point."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

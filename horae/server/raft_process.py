@@ -3,8 +3,6 @@
 This module connects the Raft log to the state machine; neither package imports the other.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging
@@ -124,7 +122,7 @@ async def start_raft_process(
     try:
         await _wait_ready(process, on_upgrade)
         client = await LogClient.connect(data_dir, config)
-    except (LogStartError, LogClosed):
+    except LogStartError, LogClosed:
         check_halted(await process.stop(STOP_TIMEOUT_S))  # it reported the reason and is exiting
         raise
     except BaseException:

@@ -5,8 +5,6 @@ then replaces itself with exec, which works even after a crash, discards everyth
 database, and keeps the process ID. No supervisor is needed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

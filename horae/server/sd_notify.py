@@ -4,8 +4,6 @@ READY=1 is sent once the API is serving. A restart would not fix a lost quorum, 
 by /readyz). WATCHDOG=1 is sent from the event loop that starts runs, so a hung loop causes a restart.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -7,8 +7,6 @@ If the node process or the Raft process dies, the node exits and its supervisor 
 damaged, the node restarts itself and rebuilds it first (see rebuild.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Settings of `horae serve` and their validation."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """A node's TLS certificates, loaded at start-up and reloaded when their files change."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """What a node shows while its Raft process upgrades an old data directory (see raftlog/upgrade)."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import AsyncExitStack

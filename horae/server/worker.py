@@ -1,7 +1,5 @@
 """Start-up and shutdown of a stateless worker."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -59,7 +57,7 @@ def run_worker(settings: WorkerSettings) -> int:
     except* (JoinRejected, StartError) as errors:
         logger.critical("worker %s is exiting: %s", node, errors.exceptions[0])
         code = EXIT_REJECTED if errors.subgroup(JoinRejected) else 1
-    except* (Exception, asyncio.CancelledError):
+    except* Exception, asyncio.CancelledError:
         logger.critical("worker %s is exiting after an internal error", node, exc_info=True)
         code = 1
     return code

@@ -1,7 +1,5 @@
 """Open a worker's channel to a member."""
 
-from __future__ import annotations
-
 import ssl
 from contextlib import suppress
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """Settings of `horae worker` and their validation."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import socket

@@ -4,15 +4,13 @@ msgspec stops at the first error, and stored structs such as targets ignore unkn
 once, and a misspelled field must not silently become a default.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from difflib import get_close_matches
 from functools import cache
 from itertools import islice
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec import inspect
@@ -26,8 +24,6 @@ from node.base.durations import (
     unit_of,
 )
 from node.interface.errors import FieldError, Invalid
-
-T = TypeVar("T", bound=msgspec.Struct)
 
 ERRORS_MAX = 32
 """Maximum number of field errors in one response."""
@@ -64,7 +60,7 @@ _STEP = re.compile(r"\.(\w+)|\[(\d+)\]")
 _MISSING = re.compile(r"Object missing required field `([^`]+)`")
 
 
-def build(kind: type[T], value: Any) -> T:
+def build[T: msgspec.Struct](kind: type[T], value: Any) -> T:
     """Convert `value` to `kind`. Raises Invalid with an error for each invalid, missing or unknown field."""
     if not isinstance(value, dict):
         raise Invalid("The body must be a JSON object.", [FieldError(path="", message="must be an object")])

@@ -1,7 +1,5 @@
 """Valid request bodies for the API documentation and the tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 JOB: dict[str, Any] = {

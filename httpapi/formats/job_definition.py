@@ -1,7 +1,5 @@
 """Job definitions as JSON: rendering, differences and merge patches (RFC 7396). The CLI uses this module too."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any

@@ -1,7 +1,5 @@
 """Warnings about a job that is valid, but probably not what its author meant. The CLI uses this module too."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

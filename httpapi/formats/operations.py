@@ -1,7 +1,5 @@
 """Descriptions of API operations: the source of `/openapi.json` and of request parsing (framework/routing.py)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any

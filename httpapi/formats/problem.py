@@ -3,8 +3,6 @@
 Every error is returned through `problem_response`. An error class's docstring is its default message.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Conversion of records to JSON response bodies."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache
 from typing import Any

@@ -3,7 +3,7 @@
 Times are RFC 3339 UTC with milliseconds. A field whose default is UNSET is present only when it applies.
 """
 
-from typing import Annotated, Any, Generic, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -37,9 +37,6 @@ from statemachine.model.health import Health
 from statemachine.model.job_spec import IntervalMode, JobRequest, JobSpec, NotifyEvent, OverlapPolicy
 from statemachine.model.records import AttemptOutcome, RunKind, RunState, TokenRole, WaitsFor
 
-Item = TypeVar("Item")
-
-
 JobId = Annotated[str, doc("Job ID.")]
 RunId = Annotated[str, doc("Run ID.")]
 DueAt = Annotated[Instant, doc("Scheduled time of the tick.")]
@@ -61,7 +58,7 @@ Effective = Annotated[
 ]
 
 
-class PageResponse(ResponseBody, Generic[Item], frozen=True, kw_only=True):
+class PageResponse[Item](ResponseBody, frozen=True, kw_only=True):
     """Base class of paginated responses."""
 
     items: Annotated[list[Item], doc("Items on this page.")]

@@ -7,8 +7,6 @@
 Output that is not valid UTF-8 is sent as `base64` instead of `text`. A character is never split across events.
 """
 
-from __future__ import annotations
-
 import base64
 import codecs
 import re

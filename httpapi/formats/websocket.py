@@ -1,7 +1,5 @@
 """A WebSocket as the channel between a worker and a member."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 
@@ -45,14 +43,14 @@ class WebSocketChannel:
     async def send(self, frame: bytes) -> None:
         try:
             await self._socket.send_bytes(frame)
-        except (OSError, ClientError):
+        except OSError, ClientError:
             raise ChannelClosed("the connection was closed") from None
 
     async def receive(self) -> bytes:
         self._is_receiving = True
         try:
             message = await self._socket.receive()
-        except (OSError, ClientError):
+        except OSError, ClientError:
             raise ChannelClosed("the connection was closed") from None
         finally:
             self._is_receiving = False

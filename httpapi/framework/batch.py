@@ -6,8 +6,6 @@ several of which are in flight at a time.
 Reading never waits for the client to consume results, because many clients send everything before they read.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Coroutine

@@ -4,8 +4,6 @@ A stream buffers at most one event beyond the socket buffer. A client that stops
 from its last event ID.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

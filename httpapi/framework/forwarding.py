@@ -3,8 +3,6 @@
 A forwarded request carries FORWARDED_HEADER and is never forwarded again, so loops are impossible.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 
@@ -141,7 +139,7 @@ def _message(unreachable: str, error: Exception) -> str:
 async def _problem_detail(response: aiohttp.ClientResponse) -> str | None:
     try:
         return str(msgspec.json.decode(await response.content.read(PROBLEM_BYTES_MAX))["detail"])
-    except (msgspec.DecodeError, KeyError, TypeError):
+    except msgspec.DecodeError, KeyError, TypeError:
         return None
 
 

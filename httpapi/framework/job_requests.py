@@ -1,7 +1,5 @@
 """The job that a request is about: its ID or name in the path, and its definition in the body."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -7,8 +7,6 @@ node is retried until the cluster records the attempt's outcome.
 The follower polls the run instead of using events, so that it also works without a quorum.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 

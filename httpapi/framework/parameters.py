@@ -1,7 +1,5 @@
 """Query parameters and headers that several routes share, and constructors for the common kinds."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace

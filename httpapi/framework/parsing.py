@@ -1,7 +1,5 @@
 """Request parsing: size-limited JSON bodies, path variables and headers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -4,8 +4,6 @@ The API is served both with and without the prefix, and its links always include
 whether the proxy strips the prefix, and direct requests to a node keep working.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Query string parsing. All errors are reported at once, and unknown names are errors so that typos are noticed."""
 
-from __future__ import annotations
-
 import datetime
 import re
 from collections.abc import Sequence
@@ -140,5 +138,5 @@ def parse_instant_ms(text: str) -> int:
     try:
         moment = datetime.datetime.fromisoformat(text.upper())
         return (moment - datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)) // datetime.timedelta(milliseconds=1)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ValueError("is not a valid date and time; use one such as 2026-11-30T01:00:00Z") from None

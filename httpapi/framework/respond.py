@@ -1,12 +1,10 @@
 """Successful responses: JSON bodies, read and version headers, and stream chunks."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -17,8 +15,6 @@ from node.interface.errors import HoraeError
 from node.interface.paging import Page, Read
 from node.service.scheduler import Scheduler
 from statemachine.model.records import Run
-
-Item = TypeVar("Item")
 
 APPLIED_INDEX_HEADER = "Horae-Applied-Index"
 STALE_HEADER = "Horae-Stale-Seconds"
@@ -42,7 +38,7 @@ def read_headers(read: Read) -> dict[str, str]:
     return {APPLIED_INDEX_HEADER: str(read.applied_index), STALE_HEADER: stale}
 
 
-def page_response(page: Page[Item], render_item: Callable[[Item], dict[str, Any]], **more: Any) -> web.Response:
+def page_response[Item](page: Page[Item], render_item: Callable[[Item], dict[str, Any]], **more: Any) -> web.Response:
     """Return one page of a list, with the read headers. `more` has further fields of the body."""
     body = {"items": [render_item(item) for item in page.items], "next_cursor": page.next_cursor, **more}
     return json_response(body, headers=read_headers(page.read))
@@ -89,7 +85,7 @@ async def stream_bytes(request: web.Request, chunks: AsyncGenerator[bytes]) -> w
             await write_chunk(request, response, first)
             async for chunk in chunks:
                 await write_chunk(request, response, chunk)
-        except (ConnectionError, TimeoutError, HoraeError):
+        except ConnectionError, TimeoutError, HoraeError:
             if request.transport is not None:
                 request.transport.abort()
     return response

@@ -18,13 +18,11 @@ A handler's arguments declare its inputs:
 The first line of the handler's docstring is the OpenAPI summary, and the rest is the description.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import Annotated, Any, Literal, TypeVar, get_type_hints
+from typing import Annotated, Any, Literal, get_type_hints
 
 from aiohttp import web
 
@@ -46,7 +44,6 @@ order of roles, and always needs a token."""
 
 SCHEDULER: web.AppKey[Scheduler] = web.AppKey("scheduler")
 
-Handler = TypeVar("Handler", bound=Callable[..., Awaitable[web.StreamResponse]])
 _VARIABLE = re.compile(r"\{(\w+)\}")
 
 
@@ -59,7 +56,7 @@ class Routes(list[web.RouteDef]):
         self.endpoints: dict[object, Endpoint] = {}
         """The declaration of each registered function."""
 
-    def __call__(
+    def __call__[Handler: Callable[..., Awaitable[web.StreamResponse]]](
         self, method: str, path: str, *, role: RouteRole, scope: Scope, ignore_query: bool = False, **operation: Any
     ) -> Callable[[Handler], Handler]:
         """Register a handler. `role` and `scope` have no defaults, so that no route is open by omission.
@@ -78,7 +75,9 @@ class Routes(list[web.RouteDef]):
 
         return register
 
-    def read(self, path: str, response: Response, **options: Any) -> Callable[[Handler], Handler]:
+    def read[Handler: Callable[..., Awaitable[web.StreamResponse]]](
+        self, path: str, response: Response, **options: Any
+    ) -> Callable[[Handler], Handler]:
         """Register a GET handler that reads the replicated state. Its `response` has status 200 and READ_HEADERS."""
         response = replace(response, headers=(*response.headers, *READ_HEADERS))
         return self("GET", path, responses={200: response}, **options)

@@ -1,10 +1,8 @@
 """Team isolation: the scopes that routes declare, the checks that handlers call, and the redacted cluster status."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from httpapi.formats import render
 from httpapi.formats.problem import Forbidden
@@ -18,7 +16,6 @@ from node.service.scheduler import Scheduler
 from statemachine.model.job_spec import DEFAULT_TEAM
 from statemachine.model.records import ALL_TEAMS
 
-AnyPage = TypeVar("AnyPage", bound=Page[Any])
 Arguments = Mapping[str, Any]
 Scope = Callable[[Scheduler, Arguments], Awaitable[None]]
 """A check of a handler's arguments that raises NotFound or Forbidden."""
@@ -159,7 +156,9 @@ def one_team(requested: str | None) -> str:
     return requested
 
 
-async def list_by_team(fetch: Callable[..., Awaitable[AnyPage]], requested: str | None, page: PageOptions) -> AnyPage:
+async def list_by_team[AnyPage: Page[Any]](
+    fetch: Callable[..., Awaitable[AnyPage]], requested: str | None, page: PageOptions
+) -> AnyPage:
     """Return `fetch(team=team_filter(requested), **page)`. A caller with several teams gets one team after another."""
     caller = CALLER.get()
     if requested is not None or caller is None or caller.team is None or not caller.roles or caller.default_team:

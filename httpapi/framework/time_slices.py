@@ -5,23 +5,19 @@ seconds. Handlers therefore run in time slices. Each step of a handler (the code
 charged to its tenant. Once a slice is spent, further steps wait, and the tenant that has used the least goes first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import types
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator
 from dataclasses import dataclass, field
 from itertools import chain, islice
-from typing import Any, TypeVar
+from typing import Any
 
 from aiohttp import web
 
 from executor.base import watchdog
 from httpapi.formats.problem import Interrupted
 from node.interface.shared_limit import TENANT, Tenant
-
-T = TypeVar("T")
 
 SLICE_S = 0.02
 """Handler time per loop iteration. The last step may overrun it, up to the watchdog's limit."""
@@ -51,7 +47,7 @@ class TimeSlices:
         self._is_scheduled = False
 
     @types.coroutine
-    def run(self, work: Awaitable[T]) -> Generator[Any, None, T]:
+    def run[T](self, work: Awaitable[T]) -> Generator[Any, None, T]:
         """Await `work`, charging its CPU time to the current tenant. Tasks that `work` creates are not covered.
 
         Raises Interrupted if a step stalls.

@@ -3,8 +3,6 @@
 The middleware runs before the call's message is read, so a client without a token cannot make the node parse it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
@@ -95,7 +93,7 @@ class Call(AbstractStreamWriter):
     async def _try_send(self, data: bytes) -> bool:
         try:
             await self._context.write(data)
-        except (grpc.aio.BaseError, grpc.RpcError):
+        except grpc.aio.BaseError, grpc.RpcError:
             return False
         return True
 

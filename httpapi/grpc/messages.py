@@ -1,7 +1,5 @@
 """Protobuf classes for the messages in methods.py, and their conversion to and from the JSON of the HTTP API."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

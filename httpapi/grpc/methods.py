@@ -1,7 +1,5 @@
 """The methods of the gRPC API. Each names the HTTP route that serves it, and its messages follow from that route."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """The gRPC server, which shares the event loop and the application of the HTTP server."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The gRPC services. Every call is a request to a route of the HTTP application, which does all the work."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial

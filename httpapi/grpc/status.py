@@ -1,7 +1,5 @@
 """Problem documents as gRPC statuses, with the standard details of google.rpc."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 An open request or stream ends when its token is revoked or expires.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager

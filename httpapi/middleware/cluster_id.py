@@ -1,7 +1,5 @@
 """The header with which a client notices that an address now leads to another cluster."""
 
-from __future__ import annotations
-
 from aiohttp import web
 from aiohttp.typedefs import Handler
 

@@ -1,7 +1,5 @@
 """Bound open connections and the parsing of their data, so that clients cannot use up file descriptors or the loop."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 from collections.abc import Callable

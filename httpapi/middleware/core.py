@@ -1,7 +1,5 @@
 """Conversion of exceptions to problem documents, the access log, and security headers."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from difflib import get_close_matches

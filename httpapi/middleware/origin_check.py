@@ -5,8 +5,6 @@ configured one (a page that rebinds its own name to 127.0.0.1 still sends that n
 rejected. Clients other than browsers send no Origin header and are not affected.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from urllib.parse import urlsplit
 

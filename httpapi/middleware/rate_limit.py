@@ -3,8 +3,6 @@
 The concurrency limits in request_limits.py protect the node. These stop one client from using all of its capacity.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import math

@@ -1,7 +1,5 @@
 """Limits on concurrent requests, shared fairly between tenants such as teams (see docs/reference/limits.md)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 
@@ -134,6 +132,6 @@ async def _send(request: web.Request, response: web.StreamResponse) -> None:
         async with asyncio.timeout(WRITE_S):
             await response.prepare(request)
             await response.write_eof()
-    except (TimeoutError, ConnectionError):
+    except TimeoutError, ConnectionError:
         if request.transport is not None:
             request.transport.abort()

@@ -1,7 +1,5 @@
 """Routes of API tokens and of the audit log."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """Routes for applications and the workers that run their tasks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Annotated, Any
 

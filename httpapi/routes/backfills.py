@@ -1,7 +1,5 @@
 """Backfill routes."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import msgspec

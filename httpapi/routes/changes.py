@@ -1,7 +1,5 @@
 """The dry run of a sequence of writes. Each needs the role and scope of the route that would really make it."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Annotated, Any, Literal, cast
 

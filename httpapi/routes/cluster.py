@@ -1,7 +1,5 @@
 """Cluster routes: status, leadership, draining, membership, backups, the archive, workers and pausing."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Routes of the dead list: the dead runs that nobody has redriven or dismissed."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 from typing import Annotated
 

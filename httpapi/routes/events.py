@@ -1,7 +1,5 @@
 """The cluster-wide stream of run events."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Health routes: the findings, the probes and the metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Annotated
 

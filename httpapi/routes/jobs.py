@@ -1,7 +1,5 @@
 """Job routes."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Awaitable, Callable

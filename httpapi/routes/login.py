@@ -5,8 +5,6 @@ The client keeps the verifier, in a cookie or in memory, so any node can finish 
 The CLI does not use the device grant, because many providers do not offer it to a web client.
 """
 
-from __future__ import annotations
-
 import html
 import math
 import re

@@ -1,7 +1,5 @@
 """The run log route. A log is read from the local disk if possible, otherwise from the node that ran the attempt."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Annotated

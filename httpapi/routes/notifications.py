@@ -1,7 +1,5 @@
 """The route that sends test notifications."""
 
-from __future__ import annotations
-
 import math
 from typing import Annotated
 

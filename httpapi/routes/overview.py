@@ -1,7 +1,5 @@
 """Routes that summarize the cluster or a team: the overview, the load forecast and the verification of ticks."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Run routes: history, cancellation, redrive, and reports from asynchronous targets."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

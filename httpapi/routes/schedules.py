@@ -3,8 +3,6 @@
 Any team's jobs can use a calendar, so team tokens may read calendars but not change them.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """Secret routes. No response contains a secret's value."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Annotated
 

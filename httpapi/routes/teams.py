@@ -1,7 +1,5 @@
 """Team routes: quotas, defaults and usage."""
 
-from __future__ import annotations
-
 from typing import Any, Unpack
 
 from aiohttp import web

@@ -3,8 +3,6 @@
 They are public because they contain no data. The pages call the API with the user's own token.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import hashlib

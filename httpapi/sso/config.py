@@ -1,7 +1,5 @@
 """The file of --sso-config: the OpenID Connect providers, and the rules that turn their claims into roles."""
 
-from __future__ import annotations
-
 import ssl
 import tomllib
 from collections.abc import Iterator, Mapping

@@ -3,8 +3,6 @@
 Authlib and joserfc are imported late, so that a node without single sign-on does not load them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
@@ -229,7 +227,7 @@ class Provider:
             method = "client_secret_post" if in_body else "client_secret_basic"
             try:
                 secret = (await asyncio.to_thread(Path(file).read_text)).strip()
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 raise ProviderError(f"cannot read client_secret_file {file}") from None
         url, headers, body = ClientAuth(self.config.client_id, secret, method).prepare(
             "POST",
@@ -269,11 +267,11 @@ class Provider:
             raise ProviderError(f"the certificate of {url} is not trusted; check ca_file") from None
         except TimeoutError:
             raise ProviderError(f"{url} did not respond within {TIMEOUT_S:g} s") from None
-        except (aiohttp.ClientError, OSError, ValueError):
+        except aiohttp.ClientError, OSError, ValueError:
             raise ProviderError(f"cannot connect to {url}") from None
         try:
             return response.status, msgspec.json.decode(body, type=dict[str, Any])
-        except (msgspec.DecodeError, ValueError, RecursionError):
+        except msgspec.DecodeError, ValueError, RecursionError:
             return response.status, {}
 
 
@@ -285,7 +283,7 @@ def read_unverified(text: str) -> tuple[dict[str, Any], dict[str, Any]]:
     try:
         token = jws.extract_compact(text.encode())
         return dict(token.protected), msgspec.json.decode(token.payload, type=dict[str, Any])
-    except (JoseError, msgspec.DecodeError, ValueError, TypeError, RecursionError):
+    except JoseError, msgspec.DecodeError, ValueError, TypeError, RecursionError:
         raise Unauthorized("The token is neither an API token nor a JWT.") from None
 
 

@@ -1,7 +1,5 @@
 """Single sign-on on one node: its providers, the callers that their claims describe, and the browser's cookies."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
 from typing import Literal

@@ -6,8 +6,6 @@ and the proxy apply exactly as they do to HTTP targets. Apprise's log messages c
 These restrictions guard against Apprise's features. They are not a sandbox for hostile code.
 """
 
-from __future__ import annotations
-
 import importlib
 import logging
 import os

@@ -6,8 +6,6 @@ lift time limits. Only what is listed here is accepted. This module does not imp
 To allow another service, first read its Apprise plugin for parameters that name files or URLs.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable, Iterator, Sequence

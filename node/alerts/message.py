@@ -3,8 +3,6 @@
 A job's name, error and output are untrusted. They are escaped, so that they cannot mention people or disguise links.
 """
 
-from __future__ import annotations
-
 import html
 import re
 from typing import Literal

@@ -1,7 +1,5 @@
 """The messages between a node and its Apprise process: one MessagePack value per packet of a Unix socket."""
 
-from __future__ import annotations
-
 import msgspec
 
 from node.alerts.message import Message

@@ -1,7 +1,5 @@
 """Send alerts, each in its own Apprise process (apprise_process.py), which is killed when its time is up."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re
@@ -82,7 +80,7 @@ class AlertSender:
             error = f"no response within {self._timeout_s:g} s"
         except RequestFailed as failure:
             error = str(failure)
-        except (InvalidUrl, UnicodeError):
+        except InvalidUrl, UnicodeError:
             error = "the host or port of the URL is not valid"
         except OSError as failure:
             error = f"cannot run Apprise: {failure.strerror}"

@@ -4,8 +4,6 @@ Every step is safe to interrupt. A run is deleted only after its file is durable
 the run to a second file, and readers and merges drop the duplicate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence

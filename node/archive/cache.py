@@ -1,7 +1,5 @@
 """Local copies of the newest history files in S3, so that recent runs and their logs stay readable while S3 is down."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Choose the files that have expired, the runs in them that a raised retention keeps, and the files to merge."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import defaultdict

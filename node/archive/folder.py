@@ -1,7 +1,5 @@
 """The archive's files on this node's disk. All methods block, and raise OSError."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

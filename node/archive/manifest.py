@@ -1,7 +1,5 @@
 """Make a new file durable, and change the replicated manifest."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
@@ -49,7 +47,7 @@ class Manifest(NodePart):
         file = replace(draft, sequence=self._sequence(), size_bytes=size_bytes, sha256=sha256, store=store)
         try:
             await self._make_durable(incoming, file)
-        except (ArchiveError, OSError):
+        except ArchiveError, OSError:
             with suppress(ArchiveError):  # Use up the number, so that the nodes delete their copies.
                 await self._change(file.sequence)
             raise

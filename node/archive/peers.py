@@ -6,8 +6,6 @@ request is harmless to repeat, so it needs no expiry time and works with wrong c
 The requests use the API port, because files would delay heartbeats on the Raft connection.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing

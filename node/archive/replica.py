@@ -1,7 +1,5 @@
 """Keep this node's files equal to the manifest: fetch missing ones, verify the rest, and delete unlisted ones."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable, Sequence

@@ -3,8 +3,6 @@
 The scan runs on the event loop in short slices. In a thread, it would hold the GIL for longer at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from dataclasses import dataclass, field

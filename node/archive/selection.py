@@ -1,7 +1,5 @@
 """The description of a list of runs. Both tiers order such a list by run id, newest first."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Access to the archive's files, wherever they are: on this node, on other members or in S3."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence

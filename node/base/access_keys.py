@@ -8,8 +8,6 @@ Each MAC key is derived from the cluster secret for a single purpose, so one kin
 kind or in the Raft handshake.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import re

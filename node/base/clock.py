@@ -1,7 +1,5 @@
 """Clock access. Other modules receive a `Clock`, or the time as an argument."""
 
-from __future__ import annotations
-
 import time
 from datetime import datetime, timedelta
 from functools import lru_cache

@@ -4,8 +4,6 @@
 settings are per node. `NodeConfig.validate` also checks the constraints between settings.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Mapping

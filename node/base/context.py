@@ -1,7 +1,5 @@
 """The dependencies that the parts of a member share."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from node.base.clock import Clock

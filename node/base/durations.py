@@ -1,7 +1,5 @@
 """The duration syntax of the API, the CLI, configuration files and `@every`: 90s, 1h30m, 1.5d or 2w."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from decimal import Decimal, localcontext

@@ -4,8 +4,6 @@ A ciphertext is bound to its team, name and version, so it cannot be decrypted i
 first byte identifies the format, and the record holds the fingerprint of the encryption key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache
 

@@ -1,7 +1,5 @@
 """Error isolation for background work: an exception fails only the item being processed, not the node."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import traceback
@@ -68,7 +66,7 @@ async def run_with_cleanup(run: Callable[[], Awaitable[None]], clean_up: Callabl
     """Await `run` and then `clean_up`, also after an error or a cancellation."""
     try:
         await run()
-    except (Exception, asyncio.CancelledError):  # Not `finally`: a coroutine that is being closed cannot await.
+    except Exception, asyncio.CancelledError:  # Not `finally`: a coroutine that is being closed cannot await.
         await clean_up()
         raise
     await clean_up()

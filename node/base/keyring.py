@@ -5,8 +5,6 @@ The file is either a plain secret of at least 16 bytes, or a JSON keyring writte
 nodes publish only fingerprints, so a new key cannot be learned by someone who holds an old one.
 """
 
-from __future__ import annotations
-
 import hmac
 import logging
 from collections.abc import Callable, Mapping

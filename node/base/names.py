@@ -1,7 +1,5 @@
 """Validation of names, identifiers and labels. Each function returns an error message, or None if the text is valid."""
 
-from __future__ import annotations
-
 import re
 
 LABEL_NAME_LENGTH_MAX = 63

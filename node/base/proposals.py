@@ -1,7 +1,5 @@
 """Commit a command for one of the node's loops. API requests go through node/service/core/proposer.py instead."""
 
-from __future__ import annotations
-
 from raftlog.base.interface import Lane, Proposer
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import AnyReply, Command

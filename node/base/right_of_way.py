@@ -4,8 +4,6 @@ That work shares the event loop, the log and often the cores with the runs. Once
 each run writes more pages. A cluster that has been pushed that far needs all of its capacity to catch up.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from math import inf

@@ -6,8 +6,6 @@ They never appear in logs or error messages.
 The library is obstore, which does not pin aiohttp as aiobotocore does, and keeps its connections off the event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import os
@@ -16,7 +14,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar, TypeVarTuple, cast
+from typing import Any, BinaryIO, TypeVarTuple, cast
 
 from executor.base.thread_pool import ThreadPool
 from node.base.config import ConfigError
@@ -38,7 +36,6 @@ PROBE_EVERY_S, PROBE_RETRY_S, PROBE_TIMEOUT_S = 10.0, 1.0, 5.0
 THREADS_MAX = 32
 _THREADS = ThreadPool(THREADS_MAX, "store")
 
-T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
 
 
@@ -46,7 +43,7 @@ class StoreError(OSError):
     """A store operation failed or its outcome is unknown. The message is one line and contains no secrets."""
 
 
-def in_store_thread(function: Callable[[*Arguments], T], *arguments: *Arguments) -> asyncio.Future[T]:
+def in_store_thread[*Arguments, T](function: Callable[[*Arguments], T], *arguments: *Arguments) -> asyncio.Future[T]:
     """Start a call that may block on S3. During an outage, such calls would use up the loop's default threads."""
     return asyncio.get_running_loop().run_in_executor(_THREADS, function, *arguments)
 

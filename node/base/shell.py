@@ -1,7 +1,5 @@
 """Split command lines, and write commands that a person is invited to paste into a shell."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """ULIDs: unique identifiers that sort by creation time."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import lru_cache

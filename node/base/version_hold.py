@@ -4,8 +4,6 @@ A node with the setting opens its session as if it supported nothing newer than 
 release wait for such a member, also while it is down, so the hold needs no command or record of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from statemachine.cluster.upgrades import newest_versions

@@ -10,8 +10,6 @@ A worker may be older or newer than the member. New fields are appended with a d
 PROTOCOL_VERSION.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Annotated, Any, Protocol
 
@@ -226,7 +224,7 @@ def _decoder(kind: Any) -> Callable[[bytes], Any]:
     def decode_checked(frame: bytes) -> Any:
         try:
             return decode(frame)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise ProtocolError("malformed message") from None  # The cause may quote a secret.
 
     return decode_checked

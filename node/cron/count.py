@@ -1,7 +1,5 @@
 """Tick counting without enumeration, so that a year of missed ticks is cheap to count."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache

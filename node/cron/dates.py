@@ -4,8 +4,6 @@ A year's layout is the weekday of 1 January and whether it is a leap year. Every
 that no layout contains therefore never occurs, and finding the next date takes a few bit shifts.
 """
 
-from __future__ import annotations
-
 from calendar import isleap
 from collections.abc import Collection, Iterable
 from datetime import date

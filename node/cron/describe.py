@@ -1,7 +1,5 @@
 """Human-readable schedule descriptions, such as "at 02:00 on weekdays"."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from node.cron.pattern import Pattern

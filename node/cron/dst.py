@@ -1,7 +1,5 @@
 """Effects of clock changes on a schedule, for previews."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Literal, NamedTuple

@@ -1,7 +1,5 @@
 """`H` values and jitter, derived from the job ID. They must be identical on every node and in every release."""
 
-from __future__ import annotations
-
 import math
 from hashlib import blake2b
 

@@ -1,7 +1,5 @@
 """The ticks of `@every` expressions, in Unix seconds. A search takes constant time, however old the anchor is."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice, takewhile
 

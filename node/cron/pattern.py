@@ -5,8 +5,6 @@ the syntax that it interprets differently. Relative days (L, W, #) and the combi
 in dates.py.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Parsing and formatting of RFC 3339 timestamps, and lookup of time zone names."""
 
-from __future__ import annotations
-
 import re
 from calendar import monthrange
 from datetime import UTC, datetime, timedelta

@@ -4,8 +4,6 @@ Instants are Unix milliseconds. The engine reads no clock and keeps no state exc
 a command computes ticks, so nodes with different tz databases still apply identical commands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from typing import get_args

@@ -9,8 +9,6 @@ Default behaviour at clock changes (see docs/reference/schedules.md):
 A zone's changes are days apart (a test checks the whole database), so only adjacent offsets matter.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from node.cron.dates import SEARCH_YEARS_MAX

@@ -3,8 +3,6 @@
 `Schedule` adds the job's bounds, and documents the methods.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from node.cron.count import count_union

@@ -3,8 +3,6 @@
 `zoneinfo` reads the same files but does not expose the transitions, which the tick search needs.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from calendar import isleap

@@ -1,7 +1,5 @@
 """Expression validation: check the grammar, check that the dates exist, and suggest a correction."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from typing import cast

@@ -4,8 +4,6 @@ Gaps and folds are identified by the sign of the offset change, not by `dst()`, 
 their daylight saving time. Segments are cached per zone and year.
 """
 
-from __future__ import annotations
-
 import re
 import zoneinfo
 from bisect import bisect_right

@@ -1,7 +1,5 @@
 """Findings about the members, from what each of them knows. No message depends on the member that is asked."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import median_low
 

@@ -1,7 +1,5 @@
 """The finding that a job's failures began with an edit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from node.base.clock import instant

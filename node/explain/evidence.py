@@ -1,7 +1,5 @@
 """The state that an explanation is built from, and the wording that all findings share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property

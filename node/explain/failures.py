@@ -1,7 +1,5 @@
 """Findings for attempts that failed and runs that are dead."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

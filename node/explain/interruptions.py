@@ -1,7 +1,5 @@
 """Findings for pauses, quarantines and outages, whether they last or have ended."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from node.base.clock import instant

@@ -1,7 +1,5 @@
 """Explain a job's present state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence, Set
 from itertools import islice
 

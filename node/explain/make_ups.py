@@ -1,7 +1,5 @@
 """Say what has been done about ticks that were skipped or cancelled, and advise only on what is left."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import islice, takewhile
 

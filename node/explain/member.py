@@ -1,7 +1,5 @@
 """Findings that only the member itself can make. node/session/conditions.py sends them to the others."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from node.base.clock import rfc3339

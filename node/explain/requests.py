@@ -1,7 +1,5 @@
 """Rebuild the request of an attempt from its run and the job version that it used. Requests are never stored."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

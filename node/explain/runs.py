@@ -1,7 +1,5 @@
 """Explain one run, or one tick of a skipped range."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

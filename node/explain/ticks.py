@@ -1,7 +1,5 @@
 """Explain a point in time: the tick at or before it, whether or not that tick has a record."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Findings for runs that wait, or that started late."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from dataclasses import replace

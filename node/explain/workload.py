@@ -3,8 +3,6 @@
 A problem with a team's own targets or workers is only a warning, so that it does not page the operators.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from node.base.wording import plural

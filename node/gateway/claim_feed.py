@@ -1,7 +1,5 @@
 """Replicate one worker's claims to it. This is the only cluster state that a worker receives."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Set
 from itertools import islice
 from typing import NamedTuple

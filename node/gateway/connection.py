@@ -1,7 +1,5 @@
 """One worker's connection to this member. Nothing that the worker sends is trusted."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The gateway: admits workers to this member, routes events to them, and disconnects silent or revoked ones."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re
@@ -103,7 +101,7 @@ class Gateway(NodePart):
                 await channel.send(encode_frame(self._welcome()))
                 first = await channel.receive()
             await self._serve(self._connection(channel, node, token), first)
-        except (ChannelClosed, TimeoutError, LogError):
+        except ChannelClosed, TimeoutError, LogError:
             pass
         except ProtocolError as error:
             logger.warning("disconnected worker %s (token %s): %s", node, token_id, error)

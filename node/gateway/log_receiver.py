@@ -3,8 +3,6 @@
 The state does not record which member has a log, because that would enlarge every run. A reader asks all members.
 """
 
-from __future__ import annotations
-
 from node.base.worker_protocol import Output, ProtocolError
 from node.runlogs.live_log import LiveLog
 from node.runlogs.store import RunLogs

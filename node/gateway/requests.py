@@ -1,7 +1,5 @@
 """Propose the requests of all workers that are connected to this member, in batches and within limits."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The caller of a request, and the actions that the audit log records."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace

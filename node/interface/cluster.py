@@ -1,7 +1,5 @@
 """Cluster and node status."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The dead list: dead runs that nobody has redriven or dismissed."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from node.interface.paging import Page

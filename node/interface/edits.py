@@ -1,7 +1,5 @@
 """Read a job's history: what made each version, and which of them changed its definition."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Literal, NamedTuple

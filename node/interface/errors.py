@@ -1,7 +1,5 @@
 """The errors that a request can fail with. A class's docstring is its default message."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Self

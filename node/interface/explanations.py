@@ -1,7 +1,5 @@
 """Explanations of a job's state, of a tick and of a run, and the verdict on the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal

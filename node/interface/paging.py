@@ -1,17 +1,13 @@
 """Pagination and read consistency."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Generic, Literal, TypedDict, TypeVar
+from typing import Literal, TypedDict
 
 Consistency = Literal["linearizable", "local"]
 LIST_LIMIT_DEFAULT = 50
 LIST_LIMIT_MAX = 500
 CURSOR_LENGTH_MAX = 1024
-
-Item = TypeVar("Item", covariant=True)
 
 
 class PageOptions(TypedDict, total=False):
@@ -31,7 +27,7 @@ class Read:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Page(Generic[Item]):
+class Page[Item]:
     """One page of a list. `next_cursor` is None on the last page."""
 
     items: Sequence[Item]

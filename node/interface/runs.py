@@ -1,7 +1,5 @@
 """Run results, events, logs, and the reports of asynchronous targets."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 

@@ -1,7 +1,5 @@
 """Per-tenant shares of a node's in-memory resources (docs/reference/limits.md)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

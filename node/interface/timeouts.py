@@ -1,7 +1,5 @@
 """The `timeout_s` of a job whose definition has none."""
 
-from __future__ import annotations
-
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job
 

@@ -3,8 +3,6 @@
 Unlike the SDK, it neither retries nor tries another node, because a chaos history must record every request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping
@@ -41,6 +39,6 @@ class NodeClient:
         try:
             async with asyncio.timeout(timeout_s):
                 response = await self.send(method, path, json=body)
-        except (aiohttp.ClientError, OSError):
+        except aiohttp.ClientError, OSError:
             return None
         return response.json() if response.status == 200 else None

@@ -1,7 +1,5 @@
 """A cluster of real `horae serve` processes on loopback. Each node can be stopped, killed, paused and restarted."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import ssl

@@ -4,8 +4,6 @@ A killed node's ports could be taken by an outgoing connection or by another clu
 below the ephemeral range, in blocks that are locked across processes.
 """
 
-from __future__ import annotations
-
 import secrets
 import socket
 

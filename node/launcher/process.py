@@ -4,8 +4,6 @@ Each process leads its own process group, so that a signal can reach a node and 
 terminal's Ctrl-C reaches neither. The kernel kills it when its launcher dies, so that none is left behind.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

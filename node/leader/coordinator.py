@@ -16,8 +16,6 @@ A stall does not restart that time, because the holder kills them by its own clo
 Stateless workers are checked by the same rules, a slice of them in each step (`_WorkerSweep`).
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Deliver one notification: to a webhook as JSON, or to a destination of `notify.to` as a message for people."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections import Counter

@@ -3,8 +3,6 @@
 Held notifications stay in the replicated outbox. Only the pace is kept in memory, and a new leader starts it afresh.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Secrets are masked before a log is stored, so the tail needs no further masking.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The leader's loop: the coordinator, the repair scan, timed resumes, group timers and the version check."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterable

@@ -5,8 +5,6 @@ crash the next leader sends it again with the same id. The state machine schedul
 task, so a slow receiver does not block others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter, defaultdict

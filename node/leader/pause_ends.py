@@ -3,8 +3,6 @@
 The times are in the replicated state and each resume is a compare-and-set, so a new leader simply continues.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import islice, takewhile

@@ -4,8 +4,6 @@ Each record names its key, so the work resumes after a failover. The state machi
 idle check reads no secrets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -8,8 +8,6 @@ Each table has its own cursor, so large tables do not delay small ones. Tables o
 covers only their overdue rows.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from statemachine.model.limits import REPAIR_AFTER_MS, REPAIR_ITEMS_MAX

@@ -4,8 +4,6 @@ The scan works in small steps and sleeps in proportion to their duration, so it 
 however large the history is. The state machine rechecks every deletion.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence

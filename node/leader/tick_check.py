@@ -7,8 +7,6 @@ not wait for all others.
 Ticks move to new zone rules only when all live members have them, so that two leaders never disagree.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

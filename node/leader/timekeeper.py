@@ -4,8 +4,6 @@ The time runs on the monotonic clock and follows the wall clocks of a majority o
 jumps. Such a jump is recorded in the state as an alarm, and accepted only if it lasts.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping
 from statistics import median_low

@@ -4,8 +4,6 @@ No tick is dropped silently. The missed ticks come first: the misfire policy ski
 fired like any other tick.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from node.policy.excluded_days import last_allowed

@@ -1,7 +1,5 @@
 """Tell a tick that has only waited for Horae to work through a burst from one that is missed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from statemachine.model.limits import REPAIR_UNFIRED_AFTER_MS

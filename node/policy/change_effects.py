@@ -3,8 +3,6 @@
 Apply visits the runs of a changed job lazily, so a dropped run may be skipped already or still be waiting.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from node.cron.schedule import InvalidSchedule

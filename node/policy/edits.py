@@ -1,7 +1,5 @@
 """Append an edit to a job's timeline. An edit applies to future ticks, and takes away none whose time has come."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import islice, zip_longest

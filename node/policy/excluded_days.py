@@ -1,7 +1,5 @@
 """Convert the days that calendars exclude into time ranges."""
 
-from __future__ import annotations
-
 import datetime
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence

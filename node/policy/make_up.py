@@ -4,8 +4,6 @@ A command must never repeat work. A tick therefore counts as made up if a backfi
 known to have failed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice

@@ -4,8 +4,6 @@ The stored tick goes wrong when the cluster's time was ahead and has returned, w
 through bugs. A correction never leaves a tick without a record, and never lets a tick run again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import cached_property, partial
 from itertools import islice, takewhile

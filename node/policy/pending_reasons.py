@@ -1,7 +1,5 @@
 """Explain why a run has not started. For display only; statemachine/dispatch/dispatcher.py makes the decisions."""
 
-from __future__ import annotations
-
 from heapq import nlargest
 from itertools import groupby, islice
 

@@ -1,7 +1,5 @@
 """Plans: jobs with their timelines and excluded days, and a cache for them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Schedule previews: the next ticks, a description, and the effect of DST changes in the coming year."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

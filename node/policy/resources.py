@@ -1,7 +1,5 @@
 """The requests for teams, calendars and groups, and their validation. The CLI checks manifests with the same code."""
 
-from __future__ import annotations
-
 import datetime
 import re
 from collections.abc import Iterable, Sequence

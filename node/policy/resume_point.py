@@ -1,7 +1,5 @@
 """Compute where a resumed job continues, and which ticks that skips. See "Pause and resume" in policies.md."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -32,7 +30,7 @@ def pause_end_ms(text: str, tz: str, now_ms: int) -> int:
     """Return the end of a pause, given as a duration or as a time, by default in the zone `tz`. Raise Invalid."""
     try:
         until_ms = now_ms + round(parse_duration(text) * 1000) if terms_of(text) else parse_run_at(text, tz)
-    except (InvalidSchedule, ValueError, OverflowError):
+    except InvalidSchedule, ValueError, OverflowError:
         raise Invalid.of_field(
             "until", "the end of a pause must be a duration such as 2h, or a time such as 2030-01-01T09:00:00Z"
         ) from None

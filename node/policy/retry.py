@@ -1,7 +1,5 @@
 """Retry backoff."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from statemachine.model.limits import RETRY_AFTER_MAX_S

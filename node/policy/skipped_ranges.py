@@ -1,7 +1,5 @@
 """Describe consecutive skipped ticks as one record, however many they are."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 
 from msgspec.structs import replace

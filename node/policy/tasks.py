@@ -1,7 +1,5 @@
 """Validation of the requests of applications and their task workers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 

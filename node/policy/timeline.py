@@ -4,8 +4,6 @@ The timeline is a pure function of the stored job. It consists of the job's earl
 and then the current one. Most jobs have no earlier schedule, because an edit keeps only those with unfired ticks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import NamedTuple

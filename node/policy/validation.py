@@ -3,12 +3,10 @@
 All errors are reported at once, each with its field path. The functions are pure: time and job id are arguments.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterable, Iterator, Sequence
 from operator import attrgetter
-from typing import Any, TypeVar, get_args
+from typing import Any, get_args
 
 import msgspec
 
@@ -64,7 +62,6 @@ _LINK_ERROR = (
     "percent-encode spaces and special characters"
 )
 
-Signed = TypeVar("Signed", bound=Target | Notify | None)
 Times = tuple[ScheduleSpec, int | None]
 """A parsed schedule and its first tick."""
 
@@ -149,7 +146,7 @@ def with_no_retry_default(job: Job, before: Job | None) -> Job:
     return msgspec.structs.replace(job, target=msgspec.structs.replace(target, no_retry_codes=HTTP_NO_RETRY_DEFAULT))
 
 
-def with_stored_secret(part: Signed, stored: Target | Notify | None) -> Signed:
+def with_stored_secret[Signed: Target | Notify | None](part: Signed, stored: Target | Notify | None) -> Signed:
     """Replace a masked signing secret with the stored one, so that what was read can be written back."""
     secret = getattr(stored, "signing_secret", None)
     if secret is None or getattr(part, "signing_secret", None) != SECRET_MASK:

@@ -1,7 +1,5 @@
 """Batched writes of small run logs. Creating a file for each log costs more than a typical attempt does."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque

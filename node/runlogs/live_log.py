@@ -4,8 +4,6 @@ The head is moved from memory to a file. The tail stays in memory and is saved e
 dropped and counted. If a disk write fails, the log stays in memory within the same bounds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

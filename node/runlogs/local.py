@@ -7,8 +7,6 @@ Log files are renamed into place when complete, and segment records have checksu
 worth the latency, and the run's result is in the replicated state.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections import Counter

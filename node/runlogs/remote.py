@@ -4,8 +4,6 @@ The queue is a directory of hard links, so a queued log survives a crash and loc
 queue overflows, the oldest log of the team with the most is dropped and counted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence

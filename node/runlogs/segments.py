@@ -11,8 +11,6 @@ A file for each HTTP response took 700 µs of CPU time, and a record takes 7 to 
 still (3 to 9 µs), but it never gave space back, and reading it raised SIGBUS once a power failure had cut it short.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

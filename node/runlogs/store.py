@@ -3,8 +3,6 @@
 Storing a log is asynchronous, so reads use the live log until the stored copy is complete.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -3,8 +3,6 @@
 A stored log is a standard gzip file whose header comment records the head length and the omitted byte count.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import struct

@@ -1,7 +1,5 @@
 """Combine a claim with its job definition to build the assignment for an executor."""
 
-from __future__ import annotations
-
 import sys
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
@@ -317,7 +315,7 @@ class AttemptBuilder:
         if definition.needs_secrets:
             try:
                 definition.resolved = self._secrets.resolve(job.team, target, definition.run_values)
-            except (SecretMissing, ValueError):  # The attempt reports it, unless it is corrected by then.
+            except SecretMissing, ValueError:  # The attempt reports it, unless it is corrected by then.
                 return
             target = definition.resolved.target
             definition.size_bytes += 3 * len(_pack(target)) + SECRET_OVERHEAD_BYTES * len(definition.resolved.names)

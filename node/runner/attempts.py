@@ -13,8 +13,6 @@ waits for a connection. Its start time is the end of that wait.
 Killing a remote attempt (RemoteExecutor) only stops following it. The cluster then has a node take it over.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Set

@@ -4,8 +4,6 @@ Claims made ahead of time can far outnumber the slots, so the node repeats the d
 fewest slots relative to its weight first; within a team by priority, then by release time.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping

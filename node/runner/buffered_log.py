@@ -1,7 +1,5 @@
 """An attempt's output, buffered until its run log is needed. A short call then opens its log only after it ends."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 import msgspec

@@ -3,8 +3,6 @@
 It is the congestion window of BBR (`net/ipv4/tcp_bbr.c` in Linux) with calls for packets, and a probe is its PROBE_RTT.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Hashable
 from math import ceil, inf, log2

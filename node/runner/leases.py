@@ -4,8 +4,6 @@ An attempt has a lease once the cluster has acknowledged its Start. Every sessio
 leases, so they count from the first send of the last acknowledged renewal of any session.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ The first pass runs before the node opens its session. A new session requeues th
 so their processes must be gone by then.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

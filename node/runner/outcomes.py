@@ -1,7 +1,5 @@
 """Convert attempt outcomes into Finish and Detach commands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -3,8 +3,6 @@
 Prefetching decides nothing: a claim that was left out is built when it is due, which only takes longer.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping

@@ -3,8 +3,6 @@
 This makes lost events harmless: missing claims are added, revoked claims are dropped, and stop requests are applied.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 

@@ -6,8 +6,6 @@ Routine results are held, so that they share a log entry, and so that the cost o
 paid after its last start.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

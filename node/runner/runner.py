@@ -6,8 +6,6 @@ without running them.
 Members and workers (node/worker) both run this loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence

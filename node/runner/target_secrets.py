@@ -4,8 +4,6 @@ Secrets are decrypted on the executing node, and read again when the attempt sta
 a claim is applied after every write that was acknowledged before it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

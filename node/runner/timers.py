@@ -7,13 +7,11 @@ A claim is identified by (run id, fencing token). A read of the state may lag be
 finished claim is remembered until a read no longer shows it. Otherwise it would start twice.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence, Set
 from dataclasses import dataclass
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -27,7 +25,6 @@ GROUP_MS = 50
 Waking up for each one would cost more than its attempt. A whole second ends an interval, so its claims never wait.
 """
 
-T = TypeVar("T")
 Rank = tuple[int, int, int, bool]
 
 
@@ -127,7 +124,7 @@ def rank_of(claim: RunClaimed, arrived_due: bool) -> Rank:
     return -claim.priority, claim.release_ms, claim.due_ms, not arrived_due
 
 
-class StartQueue(Generic[T]):
+class StartQueue[T]:
     """Items in order of rank, and of arrival within a rank. A heap would compare all the equal ranks of a burst."""
 
     __slots__ = ("_groups", "_heap", "size")

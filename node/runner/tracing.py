@@ -5,8 +5,6 @@ including OTEL_EXPORTER_OTLP_HEADERS (for authentication), OTEL_TRACES_SAMPLER, 
 OTEL_RESOURCE_ATTRIBUTES.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import threading

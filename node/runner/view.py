@@ -1,7 +1,5 @@
 """The state that the runner reads: a member's replica (`ReadView`), or a stateless worker's `Claims`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Protocol

@@ -3,8 +3,6 @@
 As in the ticker, each proposal is a compare-and-set, so after a lost response it is enough to reread the state.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 

@@ -3,8 +3,6 @@
 A claimed run ends only when its node releases it, so the command is repeated periodically to notify that node again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from statemachine.model.records import RunState

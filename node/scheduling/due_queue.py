@@ -3,10 +3,7 @@
 Rows are sorted by team in memory. An index per team would avoid reading past a backlog, but cost a write per tick.
 """
 
-from __future__ import annotations
-
 import heapq
-from typing import Generic, TypeVar
 
 from executor.base.fair_queue import FairQueue
 from raftlog.base.load import Load
@@ -29,15 +26,13 @@ TEAM_TICKS_MAX = 50_000
 TURN_COST = 64
 """Work done for one team before the next team's turn, measured in runs created."""
 
-Row = TypeVar("Row", DueTick, TimerDue)
-
 
 def settle_ms(load: Load) -> int:
     """Return the time after a command's result for which the local replica may not show it."""
     return SETTLE_MS + round(load.apply_lag_s * 1000)
 
 
-class DueQueue(Generic[Row]):
+class DueQueue[Row: (DueTick, TimerDue)]:
     """Per-team queues of due ticks or timers, so that one team's backlog does not delay another team.
 
     Teams take turns, and the earliest tick comes first within a team. Ticks of one instant are in order of job id.

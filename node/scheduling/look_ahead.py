@@ -4,8 +4,6 @@ Every tick passes through the single Raft log. An ordinary tick is fired 5 s ahe
 is opened earlier, by twice the time that this cluster needs to fire it and the ticks that follow closely.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping
 

@@ -4,8 +4,6 @@ A timer is read once, and then waits for its team's turn. The index is read from
 it is, to find the timers that were added in the past or have to be tried again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The loop that drives the ticker, the deadline watch and the backfill stepper, and proposes their commands."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from itertools import chain

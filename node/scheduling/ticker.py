@@ -8,8 +8,6 @@ Each Fire item is a compare-and-set on the job's next tick. Two tickers that bot
 cannot create duplicate runs, and a tick with an unknown result can simply be read again.
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The audit log service. Entries are written by core/proposer.py."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import islice
 from typing import Unpack

@@ -1,7 +1,5 @@
 """The calendar service. Days are given as text and stored as merged spans of ordinals."""
 
-from __future__ import annotations
-
 from typing import Unpack
 
 from node.interface.errors import Conflict, NotFound

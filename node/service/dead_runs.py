@@ -1,7 +1,5 @@
 """The service of the dead list: group, list and dismiss dead runs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import islice

@@ -3,8 +3,6 @@
 No check is repeated here. Only the source of read views and the way to the Raft log are replaced.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager

@@ -4,8 +4,6 @@ Positions are (Raft log index, change number), so a client can resume on another
 only when the first client connects.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Sequence

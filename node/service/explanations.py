@@ -1,7 +1,5 @@
 """The explanation service. It reads runs from both tiers of the history, and node/explain builds the findings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace

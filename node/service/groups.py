@@ -1,7 +1,5 @@
 """The concurrency group service."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Unpack
 

@@ -4,13 +4,11 @@ A change to a job is *effective* once no node holds an unstarted claim that an e
 resume and delete wait for that before they return.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeVar, Unpack
+from typing import Any, NamedTuple, Unpack
 
 from msgspec.structs import replace
 
@@ -108,8 +106,6 @@ from statemachine.protocol.commands import (
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import job_id_of
 
-T = TypeVar("T")
-
 EFFECTIVE_TIMEOUT_S = 12.0
 """Time to wait for a change to become effective. An unresponsive node's session expires sooner."""
 EFFECTIVE_POLL_S = 0.02
@@ -186,7 +182,7 @@ class Jobs(BaseService):
 
         def steps_after(view: ReadView, after: str | None) -> Iterator[Step]:
             versions = _versions(view, job_id)[::-1]
-            steps = map(Step, [*versions[1:], None], versions)
+            steps = map(Step, [*versions[1:], None], versions, strict=True)
             return (step for step in steps if after is None or key_of_step(step) < after)
 
         return await self._reads.page(f"versions {job_id}", steps_after, key_of_step, page)
@@ -807,7 +803,7 @@ def _contended() -> Unavailable:
     return Unavailable("The job was modified concurrently; no change was applied. Retry the request.")
 
 
-async def _or_error(work: Awaitable[T]) -> T | HoraeError:
+async def _or_error[T](work: Awaitable[T]) -> T | HoraeError:
     try:
         return await work
     except HoraeError as error:

@@ -1,7 +1,5 @@
 """The run log service."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from node.interface.errors import LogElsewhere, LogLost, LogOnMembers, LogStoreUnavailable, NotFound, Unavailable

@@ -1,7 +1,5 @@
 """The notification service, and the checks of `notify.to` that depend on the node or on the stored settings."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The overview service: counts, time series and the load forecast."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from heapq import nsmallest

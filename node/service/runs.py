@@ -1,7 +1,5 @@
 """The run service: history, cancellation, redrive, and reports from asynchronous targets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import (

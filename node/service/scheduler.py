@@ -1,7 +1,5 @@
 """The services of one node, as the API receives them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from node.gateway.gateway import Gateway

@@ -1,7 +1,5 @@
 """The secret service. Values are encrypted before they are proposed, and are never returned."""
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Iterator
 from contextlib import suppress

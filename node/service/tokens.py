@@ -1,7 +1,5 @@
 """The token service: API tokens and authentication."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Corruption alarms: record in the replicated state that a node is rebuilding, or has rebuilt, its database."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

@@ -5,8 +5,6 @@ never jumps. The cluster's time can therefore be computed at any moment, and a j
 immediately. That time is the leader's (leader/timekeeper.py).
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Collection, Mapping

@@ -4,8 +4,6 @@ They travel in heartbeats, which need neither a quorum nor a disk write. A membe
 first hand, so that two members without a connection reach the same verdict.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress

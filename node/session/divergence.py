@@ -4,8 +4,6 @@ statemachine/cluster/integrity.py compares the digests. Without a majority, no n
 a mismatch is only reported.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Renew the sessions of this member and its workers in memory, and receive the heartbeats of all members."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Any

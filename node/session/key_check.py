@@ -1,7 +1,5 @@
 """Compare this node's keys with those of the other nodes and of the stored secrets."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

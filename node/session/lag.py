@@ -3,8 +3,6 @@
 See "Lagging members" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque
@@ -148,7 +146,7 @@ class LagMonitor(NodePart):
         while len(self._waits) > 2 and now_s - self._waits[1][0] >= SHARE_WINDOW_S:
             self._waits.popleft()
         then_s, earlier = self._waits[0]
-        waited_s = max(map(float.__sub__, waits, earlier), default=0.0)
+        waited_s = max(map(float.__sub__, waits, earlier, strict=False), default=0.0)
         return min(waited_s / max(now_s - then_s, CHECK_EVERY_S), 1.0)
 
     def _starved_s(self, now_s: float, late_s: float, share: float, paces: Mapping[str, Pace]) -> float:

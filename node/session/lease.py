@@ -11,8 +11,6 @@ attempts but keeps the session and its claims: a renewal that succeeds later pro
 Times are CLOCK_BOOTTIME, so a machine that resumes from suspend sees that its lease has lapsed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Open, renew and end this node's session."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from abc import ABC, abstractmethod

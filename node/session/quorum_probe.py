@@ -4,8 +4,6 @@ A read index request sent at time t proves, once it succeeds, that the local sta
 before t. From then on, a local read is at most (now - t) old.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """Gauges of applications, for alerts and for autoscaling their task workers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple

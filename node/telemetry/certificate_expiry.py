@@ -3,8 +3,6 @@
 Certificates issued together expire together, so without a warning all nodes would fail at once.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -39,7 +37,7 @@ class CertificateFile:
         """Read a PEM file. Never raises; the TLS setup reports unusable files."""
         try:
             found = x509.load_pem_x509_certificates(path.read_bytes())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return cls(setting=setting, path=path, expires_s=None)
         first = min(certificate.not_valid_after_utc for certificate in found)
         return cls(setting=setting, path=path, expires_s=first.timestamp())

@@ -1,7 +1,5 @@
 """Logging setup: one line per record on standard error, as text or JSON."""
 
-from __future__ import annotations
-
 import logging
 from datetime import UTC, datetime
 

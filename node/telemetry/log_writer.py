@@ -3,8 +3,6 @@
 The descriptor is not made non-blocking instead: other processes share that flag, and a file ignores it.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import select

@@ -4,8 +4,6 @@ Cluster-wide counters are read from the replicated state, so they survive failov
 delays and running attempts are measured per node. Jobs are never used as labels.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections import defaultdict

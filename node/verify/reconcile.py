@@ -1,7 +1,5 @@
 """Match a job's ticks with its records. Ticks between two records are counted, never listed."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence

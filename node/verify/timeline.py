@@ -3,8 +3,6 @@
 Ticks follow from the definitions alone. The stored next tick only tells an unfired tick from one that was passed over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

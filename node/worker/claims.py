@@ -1,10 +1,7 @@
 """The worker's copy of its own claims, read by the runner in place of the replicated state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import Generic, TypeVar
 
 from executor.base.masking import SecretValue
 from node.base.worker_protocol import Assigned, Update
@@ -13,11 +10,9 @@ from node.runner.target_secrets import SecretMissing
 from statemachine.model.records import Backfill, ClusterPause, Job, Run, Scheduling, Session, Team
 
 _RUNNING, _PAUSED = Scheduling(), Scheduling(pause=ClusterPause(since_ms=0))
-K = TypeVar("K")
-V = TypeVar("V")
 
 
-class _Shared(Generic[K, V]):
+class _Shared[K, V]:
     """Values that are kept only while a claim refers to them. The latest claim has the current value."""
 
     def __init__(self) -> None:

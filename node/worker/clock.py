@@ -1,7 +1,5 @@
 """The worker's clock, corrected with the time that members send in their responses."""
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 

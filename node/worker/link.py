@@ -6,8 +6,6 @@ member, but keeps its connection until one has reached a quorum. An election or 
 make every worker reconnect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

@@ -3,8 +3,6 @@
 The member stores the log. After a failover, the next member receives it again from the start.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Open, renew and end a worker's session, and commit its reports, through the link."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """A stateless worker: a runner that is fed by a link to the cluster instead of a replica."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Peer address parsing and non-blocking name resolution."""
 
-from __future__ import annotations
-
 import ipaddress
 import queue
 import socket

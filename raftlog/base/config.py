@@ -2,8 +2,6 @@
 `Identity` is specific to one node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """The time that threads spend waiting for a CPU, because other processes use it or a cgroup's quota has run out."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

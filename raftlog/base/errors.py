@@ -1,7 +1,5 @@
 """Errors of the replicated log."""
 
-from __future__ import annotations
-
 
 def other_cluster(peer: str, theirs: str, ours: str) -> str:
     """Return the message for a peer that belongs to another cluster."""

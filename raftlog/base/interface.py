@@ -4,8 +4,6 @@ A `Log` is a replicated, durable, ordered log of byte strings. It knows nothing 
 supplied by the caller interprets the bytes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

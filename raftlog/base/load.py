@@ -1,7 +1,5 @@
 """The load signal: how long a node's commands take to have an effect on it. Every producer of commands follows it."""
 
-from __future__ import annotations
-
 from collections import deque
 from math import ceil
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Cluster membership and the log entry that changes it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
@@ -33,7 +31,7 @@ def decode_change(payload: bytes) -> Members | None:
         return None
     try:
         members = msgpack.unpackb(payload[len(CHANGE) :])
-    except (ValueError, msgpack.UnpackException):
+    except ValueError, msgpack.UnpackException:
         return None
     return members if is_members(members) else None
 

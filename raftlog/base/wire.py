@@ -4,8 +4,6 @@ A frame is a four-byte big-endian length followed by that many bytes. Decoding y
 pickle, no extension types, and only text or bytes as map keys.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Any
 

@@ -10,8 +10,6 @@ several nodes with separate clocks. Any use of pickle or sleep raises.
 
 # ruff: noqa: N802, N803  (PySyncObj's names)
 
-from __future__ import annotations
-
 import logging
 import random as random_module
 from abc import ABC, abstractmethod

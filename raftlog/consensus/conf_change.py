@@ -5,8 +5,6 @@ Membership changes one node at a time, through a log entry, so any quorum before
 does not know as members, because its own log may be out of date, but it counts only known members.
 """
 
-from __future__ import annotations
-
 import logging
 
 from raftlog.base.errors import MembershipChangeBusy, MembershipChangeRejected, MessageRejected

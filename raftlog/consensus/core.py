@@ -5,8 +5,6 @@ and `tick`. An `_on_*` method applies this package's rules to a message, and may
 of the adapter, which is PySyncObj's part of the algorithm. Defect names in quotes refer to the table in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

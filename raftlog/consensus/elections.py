@@ -5,8 +5,6 @@ recently heard from the leader of its term grants neither pre-votes nor votes, e
 Together, these rules prevent a partitioned or restarted node from deposing a healthy leader.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Each check is a separate function so that a test can disable it and confirm that
 in quotes refer to the table in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Protection against a node that lost its disk and returns under the same ID ("wiped-disk vote" in DESIGN.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftlog.storage.meta import MetaStore

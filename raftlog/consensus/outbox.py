@@ -1,7 +1,5 @@
 """Outgoing messages, split into those sent before the tick's commit and those sent after it."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from raftlog.base.errors import LogFatalError

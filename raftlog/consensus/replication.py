@@ -1,7 +1,5 @@
 """Replication bookkeeping: follower progress and append responses."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ after a lost connection or a restart. A different snapshot starts from the begin
 cleared incrementally.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import astuple, dataclass, replace
 

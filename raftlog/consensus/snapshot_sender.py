@@ -4,8 +4,6 @@ Concurrent transfers share one snapshot, which is one read transaction. It is cl
 expires or when leadership is lost. The position of each chunk is recorded, so that a follower can resume.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field

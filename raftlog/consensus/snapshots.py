@@ -11,8 +11,6 @@ A follower that needs compacted entries receives a snapshot. Heartbeats and appe
                                   ◀─        SnapshotResponse: the next log index needed
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftlog.base.config import RaftConfig

@@ -4,8 +4,6 @@ A higher load allows fewer proposals in flight, so more commands accumulate for 
 limit, so lanes do not block each other here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

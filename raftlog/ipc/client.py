@@ -1,7 +1,5 @@
 """The node process's client for its Raft process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -21,8 +21,6 @@
 There is no reconnection: when either side closes the socket, both processes exit.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The Unix socket server of the Raft process. It stops when its only client, the node process, disconnects."""
 
-from __future__ import annotations
-
 import logging
 import os
 import selectors

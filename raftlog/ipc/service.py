@@ -1,7 +1,5 @@
 """Request handling in the Raft process, independent of the transport (a Unix socket or a simulator's pipe)."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol

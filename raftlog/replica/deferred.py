@@ -1,7 +1,5 @@
 """The peer messages that wait for a commit to finish, because handling them may write to disk."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from raftlog.base.messages import (

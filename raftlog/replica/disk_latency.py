@@ -4,8 +4,6 @@ A disk is slow if its current commit is overdue, if most of its recent commits w
 exchange a `LatencyReport`, so every node can name the slow disks, even while a sync is stuck and nothing commits.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Collection

@@ -11,8 +11,6 @@ of them have space. The thresholds are well above what one commit needs. If a co
 without losing acknowledged data.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Callable, Sequence

@@ -13,8 +13,6 @@ The wait for later members does not help if they are down, so `horae serve` does
 a lone node. A marker file would not do, because it would be lost with the machine.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from math import inf

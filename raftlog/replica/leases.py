@@ -6,8 +6,6 @@ it has accepted no renewal for the given time. Any two majorities share a member
 time of a renewal. See "Leases" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass

@@ -15,8 +15,6 @@ Any exception other than RECOVERABLE_ERRORS aborts the open transaction and clos
 LogFatalError, and the process must exit. The peer messages are in base/messages.py.
 """
 
-from __future__ import annotations
-
 import logging
 import random as random_module
 from collections.abc import Callable, Iterator, Sequence

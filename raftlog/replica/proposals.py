@@ -1,7 +1,5 @@
 """Pending proposals: this node's own, and those that it appends as leader."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ rounds, because its index was determined later. The leader records its commit in
 append_entries. Once a quorum echoes that number, no newer leader can have acknowledged a write before the request.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The output of a step."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

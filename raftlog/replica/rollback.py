@@ -8,8 +8,6 @@ A peer cannot tell if it was not connected since the copy was made, crashed befo
 (SAVE_PERIOD_S), was itself rolled back or rebuilt, or knows only a position from over STARTS_KEPT_MAX starts ago.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Collection
 from math import inf

@@ -4,8 +4,6 @@ Startup checks cover what LMDB would miss or crash on: an empty data file (LMDB 
 truncated one, a damaged list of named databases, and a lock file on a full disk.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

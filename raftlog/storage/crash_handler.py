@@ -8,8 +8,6 @@ Without the handler, 15 of 1,500 randomly damaged files killed the Raft process,
 parent could run `lmdb.verify` instead, but the node process also maps the file and has no such parent.
 """
 
-from __future__ import annotations
-
 import ctypes
 import logging
 import os

@@ -9,8 +9,6 @@ Each step is one rename, so a crash at any point resumes the rebuild. `db` stays
 complete, so nothing is lost if there are no healthy peers.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path
@@ -105,7 +103,7 @@ def _read(marker: Path) -> Damage | None:
     try:
         reason = marker.read_bytes().decode(errors="replace").strip()[:REASON_LENGTH_MAX]
         return Damage(max(0, marker.stat().st_mtime_ns // 1_000_000), reason)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

@@ -1,7 +1,5 @@
 """The LMDB environment shared by the log, Raft metadata and state, with one write transaction per tick."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import shutil
@@ -43,7 +41,7 @@ def map_bytes_for(path: Path) -> int:
 def _can_reserve(size: int) -> bool:
     try:
         mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE, prot=0).close()
-    except (OSError, OverflowError):
+    except OSError, OverflowError:
         return False
     return True
 

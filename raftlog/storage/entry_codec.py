@@ -5,8 +5,6 @@ each is verified when read from disk to keep corruption from spreading. CRC-32 d
 all but one in four billion larger errors. It is not a defence against tampering.
 """
 
-from __future__ import annotations
-
 import struct
 from binascii import crc32
 from typing import Final

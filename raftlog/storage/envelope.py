@@ -4,8 +4,6 @@ An envelope is the msgpack list [version, node, incarnation, seq, acknowledged, 
 PySyncObj's type byte.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import DecodeError, msgpack

@@ -4,8 +4,6 @@ All of it is written in the tick's transaction. Recent entries are cached. An at
 to lower the term or the commit index, stops the process.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Read-only access to the log of a running node, for comparing replicas. Each call uses its own transaction."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The membership at each log index. The journal reports every append, truncation and compaction to it."""
 
-from __future__ import annotations
-
 import logging
 
 from raftlog.base.config import Identity

@@ -1,7 +1,5 @@
 """Persistent Raft metadata: identity, incarnation, term, vote, commit index and membership."""
 
-from __future__ import annotations
-
 import secrets
 from binascii import crc32
 from collections.abc import Mapping, Sequence

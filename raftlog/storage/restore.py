@@ -4,8 +4,6 @@ A restored store belongs to no cluster. It founds a new one with stores that wer
 never follows another leader ("partial restore" in DESIGN.md).
 """
 
-from __future__ import annotations
-
 from raftlog.storage.disk import Disk
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import INCARNATIONS_SKIPPED, MetaStore

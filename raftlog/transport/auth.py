@@ -15,8 +15,6 @@ replayed, dropped, reordered and reflected frames are detected. Frames are not e
 A node has two secrets during a rotation. The session uses the newest one that both sides have.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ There is no error recovery. A connection that misbehaves, overflows or times out
 one.
 """
 
-from __future__ import annotations
-
 import selectors
 import socket
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A non-blocking stream socket that carries frames, used for peer connections and the local socket."""
 
-from __future__ import annotations
-
 import os
 import selectors
 import socket
@@ -92,7 +90,7 @@ class FramedSocket:
         try:
             while self._outgoing:
                 self._sent(self._sock.sendmsg(islice(self._outgoing, BUFFERS_PER_WRITE)))
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             pass
         except OSError as error:
             self.close(f"cannot send: {error.strerror}")
@@ -120,7 +118,7 @@ class FramedSocket:
         for _ in range(RECEIVES_MAX):
             try:
                 data = self._sock.recv(RECEIVE_BYTES)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return
             except OSError as error:
                 self.close(f"cannot receive: {error.strerror}")

@@ -1,7 +1,5 @@
 """Per-peer connection state and reconnect backoff."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

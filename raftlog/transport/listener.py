@@ -1,7 +1,5 @@
 """The listening socket for peer connections."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 from collections.abc import Callable
@@ -53,7 +51,7 @@ class Listener:
     def _on_ready(self, mask: int) -> None:
         try:
             sock, remote = self._sock.accept()
-        except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+        except BlockingIOError, InterruptedError, ConnectionAbortedError:
             return
         except OSError as error:
             self._pause(error)

@@ -1,7 +1,5 @@
 """Rate-limited logging, so that a hostile peer cannot fill the disk with warnings."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

@@ -7,8 +7,6 @@ calls ("stale connection" in DESIGN.md).
 Everything runs on the caller's thread. A send failure is reported by the next `turn`, never from within `send`.
 """
 
-from __future__ import annotations
-
 import logging
 import selectors
 import socket

@@ -4,8 +4,6 @@ Both sides present a certificate from the cluster's CA. The cluster secret hands
 certificate alone does not grant access.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

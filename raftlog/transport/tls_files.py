@@ -3,8 +3,6 @@
 New connections use the files loaded last. If changed files are invalid, the previous ones stay in use.
 """
 
-from __future__ import annotations
-
 import logging
 import ssl
 from collections.abc import Callable, Sequence

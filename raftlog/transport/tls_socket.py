@@ -1,7 +1,5 @@
 """A framed socket over TLS. It is a subclass so that unencrypted sockets have no TLS overhead."""
 
-from __future__ import annotations
-
 import contextlib
 import selectors
 import socket
@@ -49,7 +47,7 @@ class TlsFramedSocket(FramedSocket):
             while self._layer.is_up and self._outgoing:
                 self._encrypt_queued()
                 self._send_ciphertext()
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             pass
         except ssl.SSLError as error:
             self._reject(error)

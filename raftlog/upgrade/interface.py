@@ -1,11 +1,9 @@
 """What an upgrade needs from the state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import Any, Protocol
 
-Exchange = Generator[bytes, bytes, None]
+Exchange = Generator[bytes, bytes]
 """Yields requests for another member, and is sent the answer to each."""
 
 

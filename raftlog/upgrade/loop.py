@@ -1,7 +1,5 @@
 """The event loop of the Raft process during an upgrade."""
 
-from __future__ import annotations
-
 import logging
 import selectors
 from collections.abc import Callable

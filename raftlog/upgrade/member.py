@@ -1,7 +1,5 @@
 """One member's part in an upgrade. It takes the peers' messages and returns its own, without I/O besides LMDB."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from typing import NamedTuple

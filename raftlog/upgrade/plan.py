@@ -11,8 +11,6 @@ The decision remembers nothing, so a member can crash at any time. Two rules mak
 - A member that has the furthest state stays available to those that are behind, and commits last.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass

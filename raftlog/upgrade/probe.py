@@ -1,7 +1,5 @@
 """Find out whether a data directory needs an upgrade, without writing to it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 
@@ -31,7 +29,7 @@ def needs_upgrade(database: Path, converter: Converter) -> bool:
             with environment.begin() as transaction:
                 _check_log_format(environment, transaction)
                 return converter.is_old(environment, transaction)
-    except (LogCorrupted, OSError, lmdb.Error):
+    except LogCorrupted, OSError, lmdb.Error:
         return False
 
 

@@ -1,7 +1,5 @@
 """The Raft side of an old data directory: its metadata is kept, and its log is dropped unread."""
 
-from __future__ import annotations
-
 import secrets
 from hashlib import blake2b
 from typing import Final

@@ -7,8 +7,6 @@ With 10,000 jobs, firing and dispatch took 45% of the time, finishing 20%, the r
 dominates, and compiling the hot modules with mypyc saved only 13%.
 """
 
-from __future__ import annotations
-
 import cProfile
 import mmap
 import re
@@ -22,7 +20,7 @@ from pathlib import Path
 from statistics import median
 from time import process_time
 from types import SimpleNamespace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from zlib import crc32
 
 from statemachine.history.archive import stored_runs
@@ -51,8 +49,6 @@ from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import bucket_of
 from statemachine.store.tables import open_environment
 from tests.support.statemachine.driver import versioned_machine
-
-T = TypeVar("T")
 
 NODES = ("n1", "n2", "n3")
 START_MS = 1_700_000_000_000
@@ -128,7 +124,7 @@ def put_job(job_id: str, workload: Workload) -> PutJob:
     return PutJob(now_ms=START_MS, job=Job(job_id=job_id, name=job_id, team="default", **times, **fields))
 
 
-def batches_of(items: Sequence[T], size: int) -> list[Sequence[T]]:
+def batches_of[T](items: Sequence[T], size: int) -> list[Sequence[T]]:
     return [items[start : start + size] for start in range(0, len(items), size)]
 
 

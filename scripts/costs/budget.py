@@ -3,8 +3,6 @@
 python -m scripts.costs.budget [WORKLOAD]... [--functions N] [--write]
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import mmap

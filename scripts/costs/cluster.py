@@ -1,7 +1,5 @@
 """A healthy three-node cluster of the simulator that has default settings and serves the HTTP API."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

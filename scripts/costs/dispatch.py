@@ -3,8 +3,6 @@
 One session has one slot. Each apply finishes its run and dispatches the next. The `plain` case is the baseline.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Count the work that a simulated cluster does: function calls, LMDB rows, commits and log entries."""
 
-from __future__ import annotations
-
 import cProfile
 import mmap
 import re

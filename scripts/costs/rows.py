@@ -3,8 +3,6 @@
 A transaction or cursor method that is not listed here raises AttributeError, so that none escapes the count.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager

@@ -4,8 +4,6 @@ The first call fills the directory, which takes minutes and 2 GB for a million j
 runs are written directly: two per job in the database, and two per job in the archive.
 """
 
-from __future__ import annotations
-
 import asyncio
 import statistics
 import sys

@@ -3,8 +3,6 @@
 Every worker holds a claim throughout. Each round creates, dispatches and finishes RUNS runs, and renews RUNS workers.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections import defaultdict
 from time import process_time

@@ -1,7 +1,5 @@
 """The workloads of the cost budget: small versions of those of `horae bench`."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import multiprocessing

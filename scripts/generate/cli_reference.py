@@ -1,7 +1,5 @@
 """Generator for docs/reference/cli.md."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import textwrap

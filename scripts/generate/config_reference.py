@@ -1,7 +1,5 @@
 """Generator for docs/reference/config.md."""
 
-from __future__ import annotations
-
 import click
 
 from horae.cli.commands.serve import serve

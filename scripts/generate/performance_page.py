@@ -1,7 +1,5 @@
 """The tables of docs/performance.md. In their templates, `{name}` stands for a figure in bench/results.json."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """The text of httpapi/grpc/horae.proto."""
 
-from __future__ import annotations
-
 import textwrap
 
 from httpapi.grpc.methods import MESSAGES, METHODS, SERVICE

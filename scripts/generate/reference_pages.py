@@ -1,7 +1,5 @@
 """Generators for the pages that `make docs` writes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -3,8 +3,6 @@
 datamodel-code-generator is not used, because it emits numbered aliases such as `KeepDays11`.
 """
 
-from __future__ import annotations
-
 import json
 import keyword
 import re

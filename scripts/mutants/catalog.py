@@ -3,8 +3,6 @@
 When the product changes so that an edit no longer applies, update the edit: test_mutants.py fails until then.
 """
 
-from __future__ import annotations
-
 import inspect
 import pkgutil
 import sys

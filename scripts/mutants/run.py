@@ -1,7 +1,5 @@
 """`make mutants`: plant each bug of catalog.py, run the seeds of `make chaos` against it, and report the outcome."""
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

@@ -1,7 +1,5 @@
 """Draw a uniform sample of the changes that mutmut's operators can make to function bodies."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from difflib import unified_diff
 from pathlib import Path

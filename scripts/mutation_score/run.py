@@ -4,8 +4,6 @@ mutmut supplies the changes. Its own runner would rewrite every function and sel
 slow for this suite. The score is a lower bound: only in-process tests run, and only for a limited time per change.
 """
 
-from __future__ import annotations
-
 import gc
 import importlib
 import os

@@ -1,7 +1,5 @@
 """Run pytest in a forked process, to record the lines that each test executes or to find the first failure."""
 
-from __future__ import annotations
-
 import linecache
 import multiprocessing
 import os

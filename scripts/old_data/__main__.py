@@ -3,8 +3,6 @@
 It writes the data sets that are missing from tests/data/formats, whose README describes them. Each takes two minutes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from pathlib import Path

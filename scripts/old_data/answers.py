@@ -1,7 +1,5 @@
 """Record what a cluster's API answers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The released builds, one for each stored format, and how to run them from the Git history."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The requests with which a cluster is filled. They work on every released build."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import aiohttp

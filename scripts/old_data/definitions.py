@@ -1,7 +1,5 @@
 """Jobs that never run, and set every target type and every field that a build has."""
 
-from __future__ import annotations
-
 from typing import Any
 
 Json = dict[str, Any]

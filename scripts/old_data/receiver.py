@@ -1,7 +1,5 @@
 """The HTTP server that the stored jobs call."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

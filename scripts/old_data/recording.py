@@ -1,7 +1,5 @@
 """Make one data set: run three nodes of a released build, fill them, back them up, and stop them one by one."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import lzma

@@ -1,7 +1,5 @@
 """What is stored in a cluster: settings, finished runs, and work in progress. A build gets the features that it has."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """Horae's burst and create benchmarks for Graphile Worker. Its application is apps/graphile_app.js."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

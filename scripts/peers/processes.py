@@ -1,7 +1,5 @@
 """The processes that the comparisons start: workers, commands and a replicated PostgreSQL."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

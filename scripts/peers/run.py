@@ -1,7 +1,5 @@
 """Measure Horae and a peer on PostgreSQL back to back, with the same workload and receiver. See `make bench-peers`."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A burst of empty Python tasks on one waiting worker, in Horae and in procrastinate."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

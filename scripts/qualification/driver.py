@@ -1,7 +1,5 @@
 """`make qualify`: run the checks that a release must pass, and record their results in qualification.json."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import os

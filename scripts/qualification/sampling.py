@@ -1,19 +1,14 @@
 """Shorten a campaign to a reproducible sample. As a pytest plugin, this module samples the cases of every test."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import TypeVar
 
 import pytest
 
-Case = TypeVar("Case")
 
-
-def sample(cases: Sequence[Case], share: float, seed: int) -> list[Case]:
+def sample[Case](cases: Sequence[Case], share: float, seed: int) -> list[Case]:
     """Return a share (0 to 1) of the cases, and at least one, in their original order."""
     count = max(1, math.ceil(share * len(cases)))
     return [cases[index] for index in sorted(random.Random(seed).sample(range(len(cases)), count))]

@@ -4,8 +4,6 @@ The run has three rounds with the same faults. The first fills caches, logs and 
 resource in the third is compared with that in the second.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

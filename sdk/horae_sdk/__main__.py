@@ -1,7 +1,5 @@
 """The SDK's commands: `python -m horae_sdk --help`."""
 
-from __future__ import annotations
-
 import sys
 from argparse import ArgumentParser
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Decoding of a followed run log, which arrives as server-sent events."""
 
-from __future__ import annotations
-
 import base64
 import json
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Failover and retry decisions, and the conversion of failures to exceptions. This module does no I/O."""
 
-from __future__ import annotations
-
 import json
 import math
 import os
@@ -241,6 +239,6 @@ def json_object(content: bytes) -> dict[str, Any] | None:
     """Decode a JSON object, or return None if the content is something else."""
     try:
         value = json.loads(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return value if isinstance(value, dict) else None

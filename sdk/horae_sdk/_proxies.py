@@ -1,7 +1,5 @@
 """Outbound proxies: which one the environment selects for a node, and how far a request got through it."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The parts of a request: addresses, TLS settings, paths, queries, headers and bodies."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -59,7 +57,7 @@ def base_url(text: str) -> str:
         parts = httpx.URL(url)
         usable = parts.scheme in ("http", "https") and parts.host and (parts.port is None or 0 < parts.port < 65536)
         parts.raw_host.decode().encode("idna")  # The resolver raises UnicodeError for an empty or overlong label.
-    except (httpx.InvalidURL, ValueError):
+    except httpx.InvalidURL, ValueError:
         usable = False
     if not usable or "[" in parts.host or "%5B" in parts.host.upper():
         raise BadAddress(f"{without_password(text)} is not a valid server address. Use a URL such as {DEFAULT_ADDRESS}")
@@ -118,7 +116,7 @@ def _failing_path(value: Any, depth: int = PATH_DEPTH_MAX) -> str:
     for step, part in parts.items() if depth else ():
         try:
             _ENCODER.encode(part).encode()
-        except (TypeError, ValueError, RecursionError):
+        except TypeError, ValueError, RecursionError:
             return step + _failing_path(part, depth - 1)
     return ""
 

@@ -1,7 +1,5 @@
 """Verify the signature of a request that Horae sent to an HTTP target."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import time

@@ -1,7 +1,5 @@
 """The pytest fixture `horae`, which records what an application schedules and runs its tasks without a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

@@ -1,7 +1,5 @@
 """The audit log: apply a user's command and record it in the same transaction."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
@@ -63,7 +61,7 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
     reply = handle(ctx, inner)
     ctx.caller = None
     if isinstance(inner, c.CreateJobs) and isinstance(reply, c.CreateJobsReply) and reply.replies:
-        _append(ctx, command, "put_job", list(map(_create_action, inner.creates, reply.replies)))
+        _append(ctx, command, "put_job", list(map(_create_action, inner.creates, reply.replies, strict=False)))
     else:
         verb = inner.verb if isinstance(inner, c.NoteAction) else str(type(inner).__struct_config__.tag)
         about, version = _created_id(reply) or before.about[:NAME_LENGTH_MAX], _subject(ctx, inner).version

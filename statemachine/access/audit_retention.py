@@ -5,8 +5,6 @@ entries of each day are removed only by age. The rest are the series' *overflow*
 is shared between series, so a flood can remove only entries of its own kind that came after the day's allowance.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from itertools import islice

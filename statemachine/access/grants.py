@@ -1,7 +1,5 @@
 """Cluster-wide access rules: whether tokens are required, and which target types and namespaces a team may use."""
 
-from __future__ import annotations
-
 from statemachine.model.records import Job
 from statemachine.model.targets import KubernetesTarget, TargetType
 from statemachine.protocol.codec import decode_team

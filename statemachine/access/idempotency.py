@@ -1,7 +1,5 @@
 """Store idempotency keys, which are scoped to a team and expire after seven days."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Store and delete team secrets. Nodes encrypt and decrypt them; the state machine sees only ciphertext."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from hashlib import sha256
 from itertools import islice

@@ -1,7 +1,5 @@
 """Store and delete team settings: quotas, weight and defaults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

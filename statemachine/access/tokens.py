@@ -1,7 +1,5 @@
 """Create and revoke API tokens. The HTTP API enforces their roles."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import islice
 

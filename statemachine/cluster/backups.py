@@ -1,7 +1,5 @@
 """The claim on each interval's scheduled backup, and the outcome of the last one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

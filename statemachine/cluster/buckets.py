@@ -1,7 +1,5 @@
 """Assign buckets to nodes. A bucket's owner fires the ticks of its jobs."""
 
-from __future__ import annotations
-
 from statemachine.model.records import BUCKETS, BucketOwner
 from statemachine.protocol.commands import AssignBuckets, AssignReply, BucketMove
 from statemachine.protocol.events import BucketsMoved

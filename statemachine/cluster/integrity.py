@@ -5,8 +5,6 @@ the sender's digest at its latest checkpoint, and every replica records whether 
 therefore stay equal, and no history of digests is needed. node/session/divergence.py acts on the result.
 """
 
-from __future__ import annotations
-
 from statemachine.model.limits import ALARMS_MAX
 from statemachine.model.records import Alarm, DigestReport, ReplicaCheck
 from statemachine.protocol.codec import decode_alarms, decode_checkpoints, decode_replica_check, encode

@@ -5,8 +5,6 @@ under the incarnation DISCONNECTED, and the leader revokes it once its lease has
 therefore renews all its attempt leases. See "Attempt leases" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple

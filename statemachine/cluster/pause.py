@@ -4,8 +4,6 @@ A paused cluster fires no ticks and dispatches no runs. Ticks stay in the `due` 
 misfire policy applies to them, as after an outage.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from statemachine.model.grace import DOWNTIME_MS_MAX

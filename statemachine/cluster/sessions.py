@@ -4,8 +4,6 @@ A session ends by ExpireSession or when its node opens a newer one. It then stay
 claims are revoked, so a new leader can finish the work. Started attempts stay with the node instead (leases.py).
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 import msgspec

@@ -1,7 +1,5 @@
 """Set the cluster clock, and record or accept a jump of the members' wall clocks."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from statemachine.cluster.pause import rewind_pause

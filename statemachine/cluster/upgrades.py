@@ -1,7 +1,5 @@
 """Set and raise the cluster version."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ A member proposes these commands for the workers that are connected to it. A wor
 a node id that its token owns, and only on the runs that this node holds. See "Workers" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable

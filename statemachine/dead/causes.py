@@ -4,8 +4,6 @@ Causes come from a fixed vocabulary, so a target cannot create a group per run b
 part of the state: a change here needs a new cluster version.
 """
 
-from __future__ import annotations
-
 import re
 
 from statemachine.model.records import NOT_RETRYABLE, SAMPLE_LENGTH_MAX, UNAVAILABLE, DeadRun, Run

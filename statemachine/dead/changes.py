@@ -1,7 +1,5 @@
 """Keep the dead list in step with the runs that die, are redriven, are archived or expire."""
 
-from __future__ import annotations
-
 from itertools import islice, takewhile
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Dismiss dead runs: on request, and when retention has expired them. The runs themselves do not change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain, islice, takewhile
 

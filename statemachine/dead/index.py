@@ -5,8 +5,6 @@ increases in log order, and a *slice* counts the runs in a range of stamps. A di
 stamp that the user has seen, so it needs no archive and cannot include a later death.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import merge
 from itertools import islice

@@ -4,8 +4,6 @@ History files are immutable, so the dead copy of a redriven run can outlive the 
 first. A row of `redriven_runs` keeps that copy from being shown or redriven, for as long as a file may hold it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from struct import Struct

@@ -4,8 +4,6 @@ A session has two separate pools: `slots` for due runs, and `ahead` for claims m
 also limited per target kind (`kind_slots`). The headroom rule applies to every one of these limits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import Protocol
 

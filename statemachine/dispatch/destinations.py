@@ -5,8 +5,6 @@ other. It keeps its `destination_wait` until it has a result, so that it can ret
 See "Refusals" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from itertools import islice, takewhile
 from typing import Any
 

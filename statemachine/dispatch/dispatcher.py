@@ -6,8 +6,6 @@ Within a team, due runs go before future ones, then higher priority, then earlie
 session has capacity blocks only its own team's runs with the same need. See "Dispatch" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Set
 from functools import partial
 from heapq import heapify, heappop, heappush

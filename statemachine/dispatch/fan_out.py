@@ -4,8 +4,6 @@ A parent that has work to do is listed in `fan_outs`. Each apply visits at most 
 the parent stores its position. See "All-nodes runs" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import merge
 from itertools import islice, takewhile

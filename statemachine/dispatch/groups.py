@@ -6,8 +6,6 @@ can take blocks no other. The limits rest only on `admits` and `take_turn`, whic
 A group whose claims miss their start windows backs off, or an overloaded cluster would only claim and withdraw.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import heappop, heappush
 from itertools import islice, takewhile

@@ -3,8 +3,6 @@
 The lateness scan stores the result in `Run.waits`, and the API shows it for runs that still wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 One apply makes a limited number of seeks. It saves its position in the `rotation` table, and the next apply resumes.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import chain

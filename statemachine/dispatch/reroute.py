@@ -4,8 +4,6 @@ An attempt that sent nothing is safe to repeat under any delivery mode, so anoth
 retry is used. See "Unreachable targets" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Set
 
 from msgspec.structs import replace

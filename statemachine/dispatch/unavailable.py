@@ -1,7 +1,5 @@
 """End the node runs whose node is not coming back, because no other node may take them."""
 
-from __future__ import annotations
-
 from statemachine.model.records import Job, Run, Session
 from statemachine.model.transitions import Transition
 from statemachine.model.workers import WorkerSession

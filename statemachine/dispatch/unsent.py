@@ -1,7 +1,5 @@
 """Handle an attempt that could not be sent or started: try another node, or else wait for the destination."""
 
-from __future__ import annotations
-
 from statemachine.dispatch.reroute import may_reroute, reroute
 from statemachine.model.records import AttemptOutcome, Job, Run
 from statemachine.model.transitions import Transition

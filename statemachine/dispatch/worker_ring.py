@@ -3,8 +3,6 @@
 Workers take turns so that one that overstates its slots gets no more runs than the others.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Set
 from itertools import chain, islice

@@ -4,8 +4,6 @@ The total has a row for every interval in which a session was renewed, so a miss
 A team has a row only for the intervals in which it had something to count.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from struct import Struct

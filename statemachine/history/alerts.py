@@ -4,8 +4,6 @@ A change of health only requests a check (store/job_health.py). The check compar
 destinations were last told, so a new reason for being late needs no code here. See "Alerts" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import nullcontext
 from itertools import islice, takewhile

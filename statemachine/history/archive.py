@@ -4,8 +4,6 @@ The run of a job's last tick is deleted too, but its row in `job_runs` stays as 
 and keeps an update or resume from firing the tick again. It is deleted with the job's next archived run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 from operator import itemgetter

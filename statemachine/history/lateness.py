@@ -8,8 +8,6 @@ ends node runs whose node is gone, and lets overdue ticks give way. It records w
 each run waits, so that a late start can be explained.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 
 from msgspec.structs import replace

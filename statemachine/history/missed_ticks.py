@@ -1,7 +1,5 @@
 """Collect the ticks that a job has missed, so that its health and its alerts can say how to run them."""
 
-from __future__ import annotations
-
 from statemachine.model.limits import MISSED_SPANS_MAX, STALL_MIN_MS
 from statemachine.model.records import Job, MissedTicks, RollupEntry, RunState, SkipReason, TickSpan
 from statemachine.runs.lifecycle import reason_code

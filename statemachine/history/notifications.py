@@ -7,8 +7,6 @@ The outbox is replicated, so notifications survive a crash or a change of leader
 attempt. The outbox is bounded in total and per team, so an unreachable receiver fills only its own team's share.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from struct import Struct
 

@@ -7,8 +7,6 @@ kinds of run are kept even if they have expired:
   let the tick run twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import merge
 from itertools import chain, groupby, islice, pairwise

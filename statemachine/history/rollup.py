@@ -4,8 +4,6 @@ Results are appended to the `ended` table. Each session renewal processes the ol
 statistics row is written once per batch and neighbouring rows are written together.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from functools import reduce

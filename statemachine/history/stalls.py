@@ -5,8 +5,6 @@ scans find every stop, whatever its cause. They report it, and repair/ intervene
 `destination_queue` has already made its job failing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from itertools import islice, takewhile

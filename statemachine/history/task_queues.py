@@ -1,7 +1,5 @@
 """Scan the queues of tasks, as lateness.py scans the ready queue. Teams take turns, each from its own position."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from statemachine.history.lateness import note_late

@@ -5,8 +5,6 @@ gets exactly one run despite crashes. At most BACKFILL_OUTSTANDING_MAX runs are 
 overlap policy, backfill runs default to `queue_all`, so that none is skipped.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import islice, pairwise
 

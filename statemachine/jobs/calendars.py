@@ -3,8 +3,6 @@
 Nodes evaluate calendars when they fire ticks. The state machine only prevents deleting one that a job uses.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import msgspec

@@ -4,8 +4,6 @@ A team's rows in `completed_jobs` are `n` and a name key → CompletedJob, and `
 One-off jobs that were put by name are too many for that table, and are remembered like idempotency keys instead.
 """
 
-from __future__ import annotations
-
 from statemachine.access.idempotency import (
     completion_key,
     find_idempotency_entry,

@@ -1,7 +1,5 @@
 """Delete jobs, on request or once they are complete."""
 
-from __future__ import annotations
-
 import msgspec
 
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs, unknown_calendar

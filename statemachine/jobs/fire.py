@@ -4,8 +4,6 @@ Each item is a compare-and-set on the job's row in `due`. A duplicate, a late it
 changes nothing, so every tick is recorded exactly once.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import groupby, islice
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Store and delete concurrency groups."""
 
-from __future__ import annotations
-
 from msgspec.structs import asdict, replace
 
 from statemachine.model.fields import limit_errors

@@ -1,7 +1,5 @@
 """Maintain the indexes that find and list jobs: by team, name, source, pause state, group and label."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from operator import add
 
@@ -45,7 +43,7 @@ def index_jobs(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
     teams, names = [job.team.encode() for job in jobs], [name_key(job.name) for job in jobs]
     insert_all(list(map(SEPARATOR.join, zip(teams, ids, strict=True))), [b""] * len(jobs), db=tables.team_jobs)
     insert_all(list(map(SEPARATOR.join, zip(teams, names, strict=True))), ids, db=tables.team_names)
-    insert_all(list(map(add, names, teams)), ids, db=tables.names)
+    insert_all(list(map(add, names, teams, strict=False)), ids, db=tables.names)
     for job in jobs:
         if job.paused_ms is not None:
             index_pause(ctx, job)

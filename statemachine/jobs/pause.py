@@ -3,8 +3,6 @@
 Each creates a new job version. Due ticks wait for the resume, while retries, manual runs and backfills continue.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -4,8 +4,6 @@ They run during the rollup, a second or two after a run ends. The completion che
 a change leaves a job without further ticks, and when the last run of a group leaves the dead list.
 """
 
-from __future__ import annotations
-
 from itertools import chain, islice
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Check a job that is put, and create it. update.py replaces an existing one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import Any
@@ -119,7 +117,7 @@ class _NewJobs:
         for table in (tables.jobs, tables.shelves, tables.job_archive):
             self._suspect_ids |= self._prefixes_in(table, ids)
         self._taken_names = self._prefixes_in(tables.team_names, names)
-        results = map(self._create, valid, ids, names)
+        results = map(self._create, valid, ids, names, strict=False)
         replies = [error or next(results) for error in errors]
         if self._added:
             self._store()

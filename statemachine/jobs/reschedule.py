@@ -3,8 +3,6 @@
 The leader evaluates the schedules (node/policy/next_tick.py). See "Next ticks" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from operator import attrgetter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Record ranges of skipped ticks, one record per range."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from statemachine.model.limits import DETAIL_LENGTH_MAX, INT_MAX, TICKS_AHEAD_MAX, TIME_MS_MAX

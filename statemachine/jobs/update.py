@@ -1,7 +1,5 @@
 """Replace a job with its next version. See "Job changes" in DESIGN.md."""
 
-from __future__ import annotations
-
 import msgspec
 
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs

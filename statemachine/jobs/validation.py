@@ -3,8 +3,6 @@
 The API rejects more, with better messages. This module checks the declared limits and what the state machine relies on.
 """
 
-from __future__ import annotations
-
 import re
 from operator import attrgetter
 

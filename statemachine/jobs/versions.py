@@ -1,7 +1,5 @@
 """A job's history of versions, and idempotency keys, shared by all commands that change a job."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """The rule by which a waiting run gains priority, in the ready queue and in the queues of groups and tasks."""
 
-from __future__ import annotations
-
 from statemachine.model.limits import AGED_AFTER_MS
 
 

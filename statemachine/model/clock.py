@@ -5,8 +5,6 @@ up to a session TTL while nodes fail, and by a whole outage until a majority pro
 clock therefore allow CLOCK_SKEW_MAX_MS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from statemachine.model.limits import (

@@ -3,11 +3,9 @@
 The cluster version selects what the state machine accepts, does and stores. See "Stored formats" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache, partial
-from typing import Any, NamedTuple, TypeVar, get_args
+from typing import Any, NamedTuple, get_args
 
 import msgspec
 from msgspec import NODEFAULT, UNSET, Struct
@@ -21,8 +19,6 @@ VERSION_MIN = 7
 """The oldest cluster version whose behaviour this build reproduces."""
 VERSION_MAX = 7
 """The newest cluster version that this build supports. A new cluster starts at this version."""
-
-Class = TypeVar("Class", bound=type)
 
 
 class UnsupportedVersion(Exception):
@@ -62,7 +58,7 @@ class since:  # noqa: N801  (reads like `doc` in annotations)
         self.version = version
         self.values = values
 
-    def __call__(self, kind: Class) -> Class:
+    def __call__[Class: type](self, kind: Class) -> Class:
         _CLASS_MARKS.setdefault(kind, []).append(self)
         return kind
 

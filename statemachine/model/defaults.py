@@ -1,7 +1,5 @@
 """Find the fields of a struct that differ from their defaults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from typing import Any
 

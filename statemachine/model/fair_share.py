@@ -4,8 +4,6 @@ Attempts are never preempted, so a team can start promptly only if a slot was ke
 this *headroom* rule to the claims of each session, and each node applies it to the attempts that it runs.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 from statemachine.model.limits import HEADROOM_DIVISOR, HEADROOM_MAX, HEADROOM_MIN

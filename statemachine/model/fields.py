@@ -1,7 +1,5 @@
 """Descriptions and limits of struct fields, declared on the field and checked by `limit_errors`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from functools import cache

@@ -4,8 +4,6 @@ A conversion of the data stops the whole cluster. That is Horae's own doing, so 
 the ticks that fall due meanwhile starts when the cluster is back.
 """
 
-from __future__ import annotations
-
 from statemachine.model.records import Downtime, Job
 
 DOWNTIME_MS_MAX = 3_600_000

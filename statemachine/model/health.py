@@ -1,7 +1,5 @@
 """The health of a job, and the errors that explain it. See "Job health" in DESIGN.md."""
 
-from __future__ import annotations
-
 from typing import Literal, get_args
 
 from statemachine.model.job_spec import DEFAULT_EVENTS, Notify

@@ -1,7 +1,5 @@
 """The records of the history archive's manifest."""
 
-from __future__ import annotations
-
 from datetime import date, timedelta
 from typing import Annotated
 

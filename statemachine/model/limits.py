@@ -3,8 +3,6 @@
 They are part of the replicated behaviour: changing one changes the result of a command and needs a new cluster version.
 """
 
-from __future__ import annotations
-
 TIME_MS_MAX = 2**47 - 1
 """The year 6429. A time in milliseconds must fit the 12 hex digits of a run id."""
 INT_MAX = 2**53

@@ -3,8 +3,6 @@
 The ticker asks about the ticks that it fires late, and the state machine about those that were fired ahead.
 """
 
-from __future__ import annotations
-
 from statemachine.model.records import Job, SkipReason
 
 MISSED = SkipReason.MISFIRE.value

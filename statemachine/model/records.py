@@ -4,8 +4,6 @@ Times are Unix milliseconds unless the name says otherwise. Add new fields at th
 "Stored formats" in DESIGN.md).
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from itertools import takewhile
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """The records of the cluster's time, which the leader keeps (see "Time" in DESIGN.md)."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Annotated
 

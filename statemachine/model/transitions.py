@@ -18,8 +18,6 @@ succeeded, dead, cancelled and skipped are terminal, with two exceptions: a new 
 change skipped, and a dead run can be redriven.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from statemachine.model.records import RunState, WaitsFor

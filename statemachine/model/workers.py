@@ -1,7 +1,5 @@
 """The ids and sessions of stateless workers, and the pools that group them. See "Workers" in DESIGN.md."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ Jobs are maps without their defaults, and runs are arrays, because those were th
 bytes for a typical job, and 186 instead of 273 for a run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from contextvars import ContextVar
 from struct import Struct

@@ -4,8 +4,6 @@ Every command is idempotent or a compare-and-set. It carries everything non-dete
 ids, times, jitter and next ticks. An invalid command gets an error code in its reply and never raises.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

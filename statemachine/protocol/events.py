@@ -1,7 +1,5 @@
 """Events emitted by apply. They are hints: a node that misses one can recover from the state."""
 
-from __future__ import annotations
-
 import msgspec
 
 from statemachine.model.records import AttemptLease, GroupTurn, Run, RunKind, RunState

@@ -1,7 +1,5 @@
 """Read the `due` index, and estimate the size of its bursts."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from functools import cache
 from itertools import islice

@@ -1,7 +1,5 @@
 """Find and count jobs by health and label."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from heapq import heappop, heapreplace
 from itertools import islice

@@ -1,7 +1,5 @@
 """Read the indexes that list jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

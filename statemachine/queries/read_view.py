@@ -1,12 +1,10 @@
 """Queries on the state, as of one read transaction."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from functools import cache
 from heapq import merge
 from itertools import islice
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -164,8 +162,6 @@ from statemachine.store.shelves import encoded_job
 from statemachine.store.tables import TableReader, read_applied_index
 from statemachine.store.usage import TeamUse, count_of, read_use
 from statemachine.store.version_history import read_version
-
-T = TypeVar("T")
 
 _UNSTARTED = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
 
@@ -877,7 +873,7 @@ class ReadView(TableReader):
 
     # Helpers
 
-    def _record(self, table: Any, key: str, length_max: int, decode: Callable[[bytes], T]) -> T | None:
+    def _record[T](self, table: Any, key: str, length_max: int, decode: Callable[[bytes], T]) -> T | None:
         return self._transaction.read(key.encode(), table, decode) if 1 <= len(key) <= length_max else None
 
     def _tokens(self, table: Any, prefix: bytes) -> Iterator[tuple[str, int]]:

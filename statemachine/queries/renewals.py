@@ -3,8 +3,6 @@
 See "Heartbeats" in node/DESIGN.md.
 """
 
-from __future__ import annotations
-
 from statemachine.history.alerts import due_alerts
 from statemachine.model.limits import LATE_ROWS_MAX, ROLLUP_MAX
 from statemachine.model.records import Session

@@ -1,7 +1,5 @@
 """Scan the jobs for what they require of a node, without decoding the rest of their records."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator
 from typing import NamedTuple
 

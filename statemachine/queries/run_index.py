@@ -4,8 +4,6 @@ Most were not made for lists, so a method may have to read many rows for one res
 which lets the caller pause or give up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 from statemachine.dead.index import dead_run_ids

@@ -1,7 +1,5 @@
 """Read applications, their tasks, workers and queues."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from heapq import merge
 from itertools import groupby, islice

@@ -1,7 +1,5 @@
 """Read the rows that the check of next ticks and `horae verify` need."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import merge
 from itertools import groupby, islice

@@ -4,8 +4,6 @@ A quarantined job fires no ticks and accepts no changes except release and delet
 other unfinished runs end `dead` when a batch operation reaches them, and can be redriven after the release.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from statemachine.model.records import Job, Quarantine

@@ -6,11 +6,9 @@ the step is retried, so the other jobs in a batch are unaffected. Every decision
 entry, so all replicas make the same ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from statemachine.model.limits import RECOVERY_ITEMS_MAX, RECOVERY_STEP_ITEMS
 from statemachine.protocol.codec import decode_session
@@ -22,8 +20,6 @@ from statemachine.store.checksums import Transaction
 from statemachine.store.errors import is_local_error
 from statemachine.store.keys import U64, job_id_of
 from statemachine.store.tables import LAST_FAILURE_KEY, Tables
-
-T = TypeVar("T")
 
 
 class StepFailed(Exception):
@@ -58,7 +54,7 @@ class Entry:
         self.index = index
         self.events: list[Event] = []
 
-    def run(self, step: Callable[[ApplyContext], T]) -> T:
+    def run[T](self, step: Callable[[ApplyContext], T]) -> T:
         """Run a step atomically. Raise StepFailed for a bug; local errors propagate unchanged."""
         with self._transaction.nested(self._environment) as transaction:
             ctx = ApplyContext(transaction, self._tables, self._proposer)
@@ -85,7 +81,7 @@ class Recovery:
         self.deferred: list[Step] = []
         """Maintenance steps that the committed commands requested."""
 
-    def run(self, operation: str, step: Callable[[ApplyContext], T]) -> T | None:
+    def run[T](self, operation: str, step: Callable[[ApplyContext], T]) -> T | None:
         """Run a step, quarantining each job that makes it fail. Return None if it could not be completed.
 
         A failed step is retried once, and then for as long as the entry's RECOVERY_ITEMS_MAX budget lasts."""
@@ -105,7 +101,7 @@ class Recovery:
             self._note("apply", None, first)
         self._entry.run(partial(_record_failures, index=self._entry.index, count=len(self.failures)))
 
-    def _run_once(self, step: Callable[[ApplyContext], T]) -> T:
+    def _run_once[T](self, step: Callable[[ApplyContext], T]) -> T:
         deferred: list[Step] = []
 
         def prepared(ctx: ApplyContext) -> T:
@@ -133,7 +129,7 @@ class Recovery:
         self._try(partial(abort_run, run_id=failed.subject))
         return False
 
-    def _try(self, step: Callable[[ApplyContext], T]) -> T | None:
+    def _try[T](self, step: Callable[[ApplyContext], T]) -> T | None:
         try:
             return self._run_once(step)
         except StepFailed as failed:

@@ -5,8 +5,6 @@ transaction, because every write behind its position must adjust its running sum
 needs no long read transaction, and resumes after a restart. It changes only the node-local ledger.
 """
 
-from __future__ import annotations
-
 from statemachine.store.apply_context import read_clock_ms
 from statemachine.store.checksums import SUM_MODULUS, Table, Transaction
 from statemachine.store.tables import TABLE_NAMES, pages_of

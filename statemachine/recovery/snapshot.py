@@ -5,8 +5,6 @@ their checksums, and the last chunk ends with `["#digest", [digest]]`; the sende
 snapshot is a read transaction, so it does not block the writer.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from hashlib import blake2b
 from struct import Struct

@@ -4,8 +4,6 @@ The leader's scan and the Repair command (handler.py) share these checks. They u
 time, and long thresholds, so the normal path always acts first. See "Deadlines and repair" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import StrEnum
 from typing import NamedTuple

@@ -6,8 +6,6 @@ uses the normal state transition, so fencing tokens, counts and indexes stay con
 A claim that is revoked from a live holder may overlap with its redelivery. The old result is then fenced.
 """
 
-from __future__ import annotations
-
 from statemachine.cluster.sessions import reap
 from statemachine.model.records import BucketOwner, Run
 from statemachine.protocol.commands import HEALTHY, Repair, RepairItem, RepairReply

@@ -1,7 +1,5 @@
 """Work out what a run waits for if it does not say. A conversion cannot find the runs that are in no index."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from statemachine.model.records import FINAL_STATES, Run, RunState, WaitsFor

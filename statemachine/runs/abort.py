@@ -3,8 +3,6 @@
 This bypasses the normal lifecycle code and tolerates missing index rows: either may have caused the quarantine.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from statemachine.dead.changes import list_run

@@ -3,8 +3,6 @@
 Runs can lose their order if more than DISPATCH_MAX / 2 in the ready queue change their lane at once.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from operator import attrgetter
 from typing import Any

@@ -8,8 +8,6 @@ also indexed in `stops`, in case the holder misses the event. A running parent e
 A replacement or timeout does not override a final result from before it was due.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

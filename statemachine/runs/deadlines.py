@@ -5,8 +5,6 @@ one is indexed in `deadlines`, and the bucket owner proposes Deadline when it pa
 so they pass late rather than early.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from statemachine.model.limits import TIME_MS_MAX

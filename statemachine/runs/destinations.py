@@ -1,7 +1,5 @@
 """Begin and end the wait of a run for its destination."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from statemachine.model.records import UNAVAILABLE, DestinationWait, Job, Run, Wait, WaitsFor

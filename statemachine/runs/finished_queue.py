@@ -1,7 +1,5 @@
 """Append run results to the `ended` queue for history/rollup.py, so that the hot path needs no per-job writes."""
 
-from __future__ import annotations
-
 from math import ceil
 
 from msgspec.structs import replace

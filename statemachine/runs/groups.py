@@ -1,7 +1,5 @@
 """Track the runs of concurrency groups: their rows in a group's queue, and the group's counts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -9,8 +9,6 @@ The need of a node run has the digest of its one node instead. The run of a task
 task there, and waits in `task_queue`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

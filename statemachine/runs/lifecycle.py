@@ -4,8 +4,6 @@ An unfinished run is in the one table that its `waits_for` names. Every transiti
 the run between these tables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Literal
 
@@ -84,7 +82,9 @@ def create(ctx: ApplyContext, run: Run) -> Run:
     if run.state is RunState.QUEUED and not run.lane:
         run = msgspec.structs.replace(run, **waiting_fields(ctx, run))
     if run.state is not RunState.SKIPPED:
-        run = msgspec.structs.replace(run, waits_for=taker_of(run.lane) if run.state is RunState.QUEUED else WaitsFor.TIME)
+        run = msgspec.structs.replace(
+            run, waits_for=taker_of(run.lane) if run.state is RunState.QUEUED else WaitsFor.TIME
+        )
     if ctx.groups.has_any:
         run = with_turn(ctx, run)
     _enter(ctx, run)

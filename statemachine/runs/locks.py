@@ -8,8 +8,6 @@ No lock is kept for a quarantined run that is damaged or follows a Kubernetes Jo
 backup from which the cluster was restored.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ budget is used up. A run that ends before its target can have worked on it refun
 where it stopped. Manual runs and backfills are not counted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from struct import Struct

@@ -3,8 +3,6 @@
 No record of the wrong time is needed: a timestamp that lies in the future can only come from it.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 dispatch/fan_out.py creates them. See "All-nodes runs" in DESIGN.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from struct import Struct
 from typing import NamedTuple

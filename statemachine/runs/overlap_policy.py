@@ -1,7 +1,5 @@
 """The overlap policy: a pure function of a due run and the unfinished runs of its job."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

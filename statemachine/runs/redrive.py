@@ -4,8 +4,6 @@ A redriven run uses the job's current version, because the job has often been fi
 fencing token. Redriving a parent redrives its dead node runs, and redriving a node run reopens its parent.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Handle the timers and deadlines of runs, and create manual runs."""
 
-from __future__ import annotations
-
 import re
 
 from statemachine.access.grants import missing_grant

@@ -1,7 +1,5 @@
 """Read the active and the parked runs of a *scope*: a job or, with `all_nodes`, a job on one node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice, takewhile
 from typing import Any, NamedTuple

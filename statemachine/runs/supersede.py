@@ -1,7 +1,5 @@
 """Decide what a change of its job makes of a waiting run. See "Job changes" in DESIGN.md."""
 
-from __future__ import annotations
-
 from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.runs.adoption import adopt

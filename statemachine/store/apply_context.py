@@ -4,10 +4,8 @@ Every run touches sessions, counters and buckets, so these are decoded and writt
 outlive the apply, so an aborted transaction leaves no state in memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -73,7 +71,6 @@ NO_TIME = -1
 _decode_timekeeping = decoder_of(Timekeeping)
 _new_tuple = tuple.__new__  # The constructor of a NamedTuple is a Python function.
 
-T = TypeVar("T")
 Step = Callable[["ApplyContext"], None]
 
 
@@ -148,7 +145,7 @@ class ApplyContext:
 
     # Failure isolation
 
-    def each(self, items: Iterable[T], subject_of: Callable[[T], str] = str) -> Iterator[T]:
+    def each[T](self, items: Iterable[T], subject_of: Callable[[T], str] = str) -> Iterator[T]:
         """Iterate over a batch, with `subject` set to the job id or run id of the current item."""
         outer = self.subject
         for item in items:
@@ -553,7 +550,7 @@ class ApplyContext:
         if changed := list(filter(runs.__contains__, self._changed_runs)):
             self.emit(WATCHERS, RunsChanged(changes=tuple(self._map_runs(change_of, changed))))
 
-    def _map_runs(self, function: Callable[[Run], T], run_ids: list[str]) -> list[T]:
+    def _map_runs[T](self, function: Callable[[Run], T], run_ids: list[str]) -> list[T]:
         """Call a pure function for written runs. This is cheaper than `each`, which is used only to find a culprit."""
         try:
             results = list(map(function, map(self._runs.__getitem__, run_ids)))

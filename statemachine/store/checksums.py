@@ -9,8 +9,6 @@ A damaged key makes LMDB's binary search miss intact rows. That search always en
 lookup that finds no exact match verifies both neighbours.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -18,7 +16,7 @@ from hashlib import blake2b
 from itertools import compress, repeat
 from operator import add, is_not
 from struct import Struct
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from zlib import crc32
 
 import msgspec
@@ -26,8 +24,6 @@ import msgspec
 from statemachine.store.errors import CorruptState
 from statemachine.store.overlay import Overlay
 from statemachine.store.read_ahead import ReadAhead
-
-T = TypeVar("T")
 
 CHECKSUM_BYTES = 4
 SUM_MODULUS = 2**64
@@ -196,7 +192,7 @@ class Transaction:
                 values.append(stored[:-CHECKSUM_BYTES])
         return values
 
-    def read(self, key: bytes, db: Table, decode: Callable[[bytes], T]) -> T | None:
+    def read[T](self, key: bytes, db: Table, decode: Callable[[bytes], T]) -> T | None:
         """Return the decoded value of a row, or None."""
         value = self.get(key, db=db)
         return None if value is None else decode(value)
@@ -242,8 +238,8 @@ class Transaction:
             return
         keys, values = zip(*rows, strict=True)
         seeds = _seeds(db, keys)
-        sums = list(map(crc32, values, seeds))
-        replace, stored = self.raw.cursor(db.handle).replace, map(add, values, map(_pack, sums))
+        sums = list(map(crc32, values, seeds, strict=True))
+        replace, stored = self.raw.cursor(db.handle).replace, map(add, values, map(_pack, sums), strict=True)
         old = [replace(key, value) for key, value in zip(keys, stored, strict=True)]
         self._record_all(db, keys, sums)
         if old.count(None) < len(old):
@@ -252,8 +248,8 @@ class Transaction:
 
     def insert_all(self, keys: list[bytes], values: list[bytes], *, db: Table) -> None:
         """Write rows that must not exist yet, in one LMDB call."""
-        sums = list(map(crc32, values, _seeds(db, keys)))
-        rows = zip(keys, map(add, values, map(_pack, sums)), strict=True)
+        sums = list(map(crc32, values, _seeds(db, keys), strict=True))
+        rows = zip(keys, map(add, values, map(_pack, sums), strict=True), strict=True)
         _, added = self.raw.cursor(db.handle).putmulti(rows, overwrite=False)
         assert added == len(keys), "the rows must be new"
         self._record_all(db, keys, sums)
@@ -393,8 +389,8 @@ class Transaction:
 
     def _record_removal(self, db: Table, keys: list[bytes], stored: list[bytes], seeds: Iterable[int]) -> None:
         """Verify rows that were overwritten, and take them out of the sums."""
-        if set(map(crc32, stored, seeds)) != {_VALID}:
-            list(map(db.verify, keys, stored))  # Raises for the first damaged row.
+        if set(map(crc32, stored, seeds, strict=True)) != {_VALID}:
+            list(map(db.verify, keys, stored, strict=True))  # Raises for the first damaged row.
         self._record_all(db, keys, [-checksum for (checksum,) in map(_unpack_from, stored, repeat(-CHECKSUM_BYTES))])
 
     def _verify_absent(self, db: Table, key: bytes) -> None:
@@ -403,7 +399,7 @@ class Transaction:
 
 def _seeds(db: Table, keys: Sequence[bytes]) -> list[int]:
     """Return the checksum of each key, from which that of its row continues."""
-    return list(map(crc32, keys, map(db.seed.__xor__, map(len, keys))))
+    return list(map(crc32, keys, map(db.seed.__xor__, map(len, keys)), strict=True))
 
 
 def _verify_neighbours(db: Table, cursor: Any, key: bytes, found: bool) -> tuple[bytes, bytes]:

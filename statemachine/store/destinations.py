@@ -1,7 +1,5 @@
 """The records, queues and timers of the destinations that have refused runs. See "Refusals" in DESIGN.md."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from hashlib import blake2b
 from typing import Any, NamedTuple

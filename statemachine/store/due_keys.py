@@ -5,8 +5,6 @@ But its size is estimated from a random sample, which must be contiguous too. A 
 one of the first SAMPLE_STRIPES stripes, and all others into the last.
 """
 
-from __future__ import annotations
-
 from zlib import crc32
 
 from statemachine.model.records import BUCKETS

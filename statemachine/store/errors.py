@@ -1,7 +1,5 @@
 """Classify unexpected exceptions: a local error stops one node, and any other is a bug that must be contained."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

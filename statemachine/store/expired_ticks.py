@@ -3,8 +3,6 @@
 The retention settings alone cannot, because they may have been raised since.
 """
 
-from __future__ import annotations
-
 from statemachine.model.limits import DAY_S, EXPIRED_SPANS_MAX
 from statemachine.model.records import Team
 from statemachine.protocol.codec import decoder_of, encode

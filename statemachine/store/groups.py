@@ -1,7 +1,5 @@
 """The records, queues and timers of concurrency groups. dispatch/groups.py decides when a run leaves a queue."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 

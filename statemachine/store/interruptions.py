@@ -3,8 +3,6 @@
 In an *outage* the cluster clock stood still. Every command advances it, so the cluster committed nothing.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec.structs import replace

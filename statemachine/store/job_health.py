@@ -6,8 +6,6 @@ health before and after. `new` and `healthy` jobs have no index rows, and creati
 Errors have their own tables, because a `since` field in JobStats would slow down the encoding of all statistics.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from struct import Struct

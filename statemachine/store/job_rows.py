@@ -4,8 +4,6 @@ The rows of ticks are kept apart from those of other runs, so one seek finds the
 runs of all kinds: it is the due time, followed by the kind and the nonce unless the run is a tick.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import merge
 from struct import Struct

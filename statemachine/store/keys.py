@@ -1,7 +1,5 @@
 """Key encodings. Numbers are big-endian, so LMDB's byte order is the order in which rows are read."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Read the manifest of the history archive."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from statemachine.model.history_files import DAY_MS, HistoryFile, HistoryStatus

@@ -1,7 +1,5 @@
 """Writes that stay in memory, on top of a read-only LMDB transaction. Dry runs apply real commands to them."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator
 from typing import Any

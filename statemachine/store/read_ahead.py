@@ -8,8 +8,6 @@ pages of the table's tree.
 These are only hints. A damaged page can make them useless, but the scan itself verifies what it reads.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from bisect import bisect_right

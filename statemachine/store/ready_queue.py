@@ -6,8 +6,6 @@ Most runs are queued and dispatched in the same apply, so new keys stay in memor
 A prototype that bypassed the queue saved only 8% of apply time, and needed a second set of fairness rules.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterator, Mapping
 from functools import cached_property

@@ -4,8 +4,6 @@ Entries are numbered consecutively. A row's key is the number of its first entry
 their count follows in the key and the value is a list.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from statemachine.model.records import RollupEntry

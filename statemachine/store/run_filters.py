@@ -4,8 +4,6 @@
 `run_nodes` has one row per *period* of due times, which says whether a node may have had a run in it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from zlib import crc32

@@ -4,8 +4,6 @@ The cursor is stored in the last `job_runs` row that Fire wrote, so firing does 
 Fire, a version has it in `first_due_ms`. The `due` index has one row for each job that fires, at that tick.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import islice

@@ -6,8 +6,6 @@ one row for each target kind and kind of claim (due or ahead of time) for which 
     kind (1 byte), ahead (1 byte), room (1 byte), pool id, node
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from enum import IntEnum
 from functools import lru_cache
@@ -236,7 +234,9 @@ class Workers:
         worker.counted = session
         if before != after:
             pool_id = worker.session.pool_id
-            totals = WorkerTotals(*map(add, self.pools[pool_id].totals, map(sub, after, before)))
+            totals = WorkerTotals(
+                *map(add, self.pools[pool_id].totals, map(sub, after, before, strict=False), strict=False)
+            )
             self.pools[pool_id] = replace(self.pools[pool_id], totals=totals)
             if not totals.known:
                 del self.pools[pool_id]

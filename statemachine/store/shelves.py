@@ -7,8 +7,6 @@ that run daily at 09:30 UTC are on one shelf. Only the small table `shelves` is 
 A shelf decides only where rows lie. Any shelf is correct, and so is none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import merge
 from itertools import groupby, islice, takewhile

@@ -5,8 +5,6 @@ snapshot is received into the standby set and activated by a single write (`Stat
 handles of readers in other processes stay valid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, fields

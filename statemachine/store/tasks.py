@@ -4,8 +4,6 @@
 task's limit is not a group, because a job has only one group, and its offers would cost a second commit per run.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 Every team is counted, because a quota may be set while the team holds thousands of claims.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

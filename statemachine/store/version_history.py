@@ -1,7 +1,5 @@
 """The replicated cluster version, stored with the log index at which each version was set."""
 
-from __future__ import annotations
-
 from statemachine.model import cluster_version
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.checksums import Transaction

@@ -1,7 +1,5 @@
 """Register an application's releases, and keep track of its task workers."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from msgspec.structs import replace

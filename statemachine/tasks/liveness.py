@@ -1,7 +1,5 @@
 """Tell whether task workers are alive. They have no sessions, so only their polls show it."""
 
-from __future__ import annotations
-
 from statemachine.model.limits import TASK_WORKER_SILENT_MS
 from statemachine.store.apply_context import ApplyContext
 

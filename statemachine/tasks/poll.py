@@ -1,7 +1,5 @@
 """Apply a task worker's poll: record its results, extend its leases, and hand it due runs as detached attempts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import heapify, heappop, heappush
 from operator import attrgetter, itemgetter

@@ -1,7 +1,5 @@
 """Check the runs that wait in a task's queue, and find out why they wait."""
 
-from __future__ import annotations
-
 from statemachine.dispatch.dispatcher import skip_if_obsolete
 from statemachine.model.records import Job, Run, Team, Wait
 from statemachine.model.tasks import Task, is_at_quota

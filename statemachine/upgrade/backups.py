@@ -4,8 +4,6 @@ The chunks are stored as the release that wrote them would have stored them. An 
 directory, and the one converter serves both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any

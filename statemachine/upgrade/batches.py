@@ -1,7 +1,5 @@
 """Read a table of any size while it is being converted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

@@ -1,7 +1,5 @@
 """Convert an old state to the current format, in one write transaction. See "Old formats" in DESIGN.md."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -4,8 +4,6 @@
 version. The layout is read before any checksum, because another layout has other checksums, or none.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from statemachine.model import cluster_version

@@ -5,8 +5,6 @@ The member that is behind compares the tables' sums, then the fingerprints of *b
 differ, and fetches the blocks that differ. Requests and answers are MessagePack.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from hashlib import sha256
 from itertools import islice
@@ -63,7 +61,7 @@ class RowsRequest(Struct, tag=True):
 
 Rows = dict[bytes, bytes]
 """Values as they are stored, with their checksums, by key."""
-Exchange = Generator[bytes, bytes, None]
+Exchange = Generator[bytes, bytes]
 """Yields requests, and is sent the answer to each."""
 
 _decode_request = msgpack.Decoder(SumsRequest | BlocksRequest | RowsRequest).decode

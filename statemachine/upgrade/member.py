@@ -1,7 +1,5 @@
 """The conversion of a member's data directory, as raftlog's upgrade uses it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from statemachine.cluster.pause import begin_downtime

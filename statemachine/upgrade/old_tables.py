@@ -1,7 +1,5 @@
 """Access to the tables of an old state by name, including those that the current format no longer has."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -8,11 +8,8 @@ These rows are left behind:
 - `rotation`, `aging` and `late`: the positions of scans, which start over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -69,8 +66,6 @@ from statemachine.upgrade.unversioned_records import (
 )
 from statemachine.upgrade.version_6_runs import with_waits_for
 
-T = TypeVar("T")
-
 BATCH_ROWS = 1000
 """The rows that are in memory at once."""
 _SAME_ROWS = ("job_runs", "job_backfills", "ended_sessions", "idempotency_times")
@@ -114,7 +109,7 @@ def convert(old: OldTables, state: Transaction) -> None:
             _add_run(ctx, run)
 
 
-def _in_batches(
+def _in_batches[T](
     old: OldTables, state: Transaction, name: str, decode: Callable[[bytes], T]
 ) -> Iterator[tuple[ApplyContext, dict[bytes, T]]]:
     """Yield the records of a table by key. Each batch has its own context, which is flushed before the next."""

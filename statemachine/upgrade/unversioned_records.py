@@ -3,10 +3,8 @@
 Each was a format byte and a MessagePack array. Most have only gained fields at their end since, and decode as they are.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -14,8 +12,6 @@ from msgspec.structs import replace
 from statemachine.model.records import Counters, IdempotencyEntry, Job, Run, Session
 from statemachine.model.targets import CommandTarget
 from statemachine.store.errors import CorruptState
-
-T = TypeVar("T")
 
 _FORMAT = b"\x01"
 _OLD_KIND_MASK = 0x0F
@@ -42,7 +38,7 @@ _COUNTERS_FIELDS = """
 """
 
 
-def decoder_of(kind: type[T], old_fields: str | None = None) -> Callable[[bytes], T]:
+def decoder_of[T](kind: type[T], old_fields: str | None = None) -> Callable[[bytes], T]:
     """Return a function that decodes an old row, or raises CorruptState. Pass `old_fields` if the order differs."""
     layout: Any = kind if old_fields is None else _old_layout(kind, old_fields.split())
     decode = msgspec.msgpack.Decoder(layout).decode

@@ -4,8 +4,6 @@ Every cluster of release 0.4.0 started at version 1. That release indexed the ea
 background, and never indexed the other runs. Each index has a marker of its progress, so only the rest is read.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from statemachine.dead import changes as dead_changes

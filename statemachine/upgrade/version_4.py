@@ -1,7 +1,5 @@
 """Add the rows and fields that cluster version 4 did not write. A later version may have added some of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain, groupby, pairwise
 from operator import attrgetter

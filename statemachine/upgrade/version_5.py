@@ -1,7 +1,5 @@
 """Add the fields that cluster version 5 did not write, where they still matter."""
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Convert the runs of cluster versions 4 to 6, and remove the markers that they kept for the rows of earlier ones."""
 
-from __future__ import annotations
-
 from statemachine.dead.index import DeadList
 from statemachine.protocol.codec import encode
 from statemachine.store.checksums import Transaction

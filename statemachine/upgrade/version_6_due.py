@@ -1,7 +1,5 @@
 """Give the rows of `due` their stripes. Up to cluster version 6, the ticks of an instant were in order of bucket."""
 
-from __future__ import annotations
-
 from statemachine.store.checksums import Transaction
 from statemachine.store.due_keys import tick_key
 from statemachine.store.keys import split_due_key

@@ -1,7 +1,5 @@
 """Give the unfinished runs of cluster versions 4 to 6 their backoff, and the fields and rows of their waits."""
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

@@ -4,8 +4,6 @@ A job kept *cutoffs*, from which each run found out later that a change had with
 limits of its unfired ticks apart from their schedules, and a resume looked back for the ticks of a pause by itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import takewhile
 from struct import Struct

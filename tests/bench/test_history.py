@@ -1,7 +1,5 @@
 """The figures of the `history` benchmark."""
 
-from __future__ import annotations
-
 from bench.history.benchmarks import GROWTH, STATE_GROWTH, growth_figures
 
 

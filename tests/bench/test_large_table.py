@@ -1,7 +1,5 @@
 """The generated cluster of the large-table benchmark."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

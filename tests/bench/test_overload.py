@@ -1,7 +1,5 @@
 """The figures of the overload benchmarks."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 from bench.overload import EXPIRED, KEPT, Overload, throughput_figures

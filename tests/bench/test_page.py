@@ -1,7 +1,5 @@
 """Tests for the generated tables of the performance page."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

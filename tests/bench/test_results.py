@@ -1,7 +1,5 @@
 """Tests for benchmark parameters and results files."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

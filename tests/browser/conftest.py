@@ -1,7 +1,5 @@
 """Fixtures that share one real node and one Chromium across the browser tests."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterator

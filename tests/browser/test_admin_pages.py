@@ -1,7 +1,5 @@
 """The pages for teams, tokens, secrets, calendars and the audit log."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

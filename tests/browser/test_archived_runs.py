@@ -1,7 +1,5 @@
 """The dashboard shows archived runs. The node runs in the test process, so that its clock can be advanced."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

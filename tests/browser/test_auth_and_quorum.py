@@ -1,7 +1,5 @@
 """Dashboard behaviour with a missing or invalid token, an insufficient role and no quorum."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

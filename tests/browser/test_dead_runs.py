@@ -1,7 +1,5 @@
 """The Dead runs page, and the logs on the run page."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

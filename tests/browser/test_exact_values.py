@@ -1,7 +1,5 @@
 """The job form preserves empty values, spaces and line breaks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

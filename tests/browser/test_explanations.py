@@ -1,7 +1,5 @@
 """Explanations on the job page."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 

@@ -1,7 +1,5 @@
 """The API explorer at /docs. tests/browser/test_reverse_proxy.py covers it behind a path prefix."""
 
-from __future__ import annotations
-
 from tests.support.browser.guarded import Guarded
 
 

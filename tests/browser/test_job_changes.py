@@ -1,7 +1,5 @@
 """The changes of a job, rollback and timed pauses on the job page."""
 
-from __future__ import annotations
-
 from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
 

@@ -1,7 +1,5 @@
 """The Jobs page: filters, health and bulk actions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Among 500 jobs, the cause of each of five failures takes one click, or two commands."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

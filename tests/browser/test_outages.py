@@ -1,7 +1,5 @@
 """The dashboard tells the truth about a lost quorum and a lost run log."""
 
-from __future__ import annotations
-
 from selenium.webdriver import Chrome
 
 from tests.support.browser.screen import Screen

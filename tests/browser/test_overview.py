@@ -1,7 +1,5 @@
 """The Overview and Upcoming pages."""
 
-from __future__ import annotations
-
 from selenium.webdriver import Chrome
 
 from node.base.clock import SystemClock

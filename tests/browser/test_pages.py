@@ -1,7 +1,5 @@
 """Layout, contrast and accessibility of every page, on desktop and phone. Screenshots go to build/dashboard/."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Dashboard behaviour while its node is down and after it restarts."""
 
-from __future__ import annotations
-
 from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
 

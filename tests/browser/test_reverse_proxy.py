@@ -1,7 +1,5 @@
 """The reverse proxy runbook: a real node behind real nginx, with TLS and a sub-path, used by the CLI and Chromium."""
 
-from __future__ import annotations
-
 import re
 import ssl
 import tomllib

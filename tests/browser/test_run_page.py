@@ -1,7 +1,5 @@
 """The timeline and the requests on a run's page, compared with what the targets of a real node received."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path

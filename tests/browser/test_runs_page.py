@@ -1,7 +1,5 @@
 """The Runs page."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Single sign-on in Chromium, through npm's oidc-provider."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from selenium.webdriver import Chrome

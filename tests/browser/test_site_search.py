@@ -1,7 +1,5 @@
 """The documentation site's search box."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from selenium.webdriver import Chrome

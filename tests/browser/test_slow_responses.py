@@ -1,7 +1,5 @@
 """The dashboard is correct when its concurrent requests complete in an unusual order."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The Tasks page, and the pages of a task's run and job."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.browser.dev_node import DevNode

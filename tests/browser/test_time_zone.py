@@ -1,7 +1,5 @@
 """Every time in the dashboard is in the one zone that the header names."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Run docs/tutorial.md in a shell and a browser, and compare the results with the page."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """User workflows in the dashboard, against a real node."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every allowance of a checker cites a documented promise, and is tested on both sides of its limit."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Per-test fixtures: a three-node cluster, an API client and a recording target. Failures include the node logs."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 

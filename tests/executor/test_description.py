@@ -1,7 +1,5 @@
 """Descriptions of attempts. tests/browser/test_run_page.py compares those of a real node with what its targets got."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The imports of the `horae` package."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

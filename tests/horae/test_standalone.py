@@ -1,7 +1,5 @@
 """Tests for the standalone binary's entry point, run under a regular interpreter."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

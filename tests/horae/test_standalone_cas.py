@@ -1,7 +1,5 @@
 """The standalone binary finds the CAs of other distributions than its build machine's."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """No process of Horae imports a module from its working directory."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Fixtures for the tests that need a real Kubernetes cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The Helm chart, installed on a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

@@ -1,7 +1,5 @@
 """deploy/compose.yaml on a real Docker Engine. It is here because it needs the private network of the test cluster."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The test cluster itself. If this fails, the fault is in scripts/with-kubernetes and not in Horae."""
 
-from __future__ import annotations
-
 from tests.support.kubectl import BUSYBOX_IMAGE, kubectl
 
 

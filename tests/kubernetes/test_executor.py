@@ -1,7 +1,5 @@
 """The kubernetes executor against a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Kubernetes targets on real nodes and workers, which are killed, paused and restarted while a pod runs."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator

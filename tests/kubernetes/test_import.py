@@ -1,7 +1,5 @@
 """A CronJob that is exported from a real cluster and imported runs with its volumes, Secrets and service account."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

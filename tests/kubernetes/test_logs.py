@@ -1,7 +1,5 @@
 """The logs of a restarted container, when the status that a node has read no longer matches the kubelet's."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """examples/fastapi, in a new environment that has only the SDK, FastAPI and a web server."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The launcher of the standalone binary and its cache, with a shell in place of Horae."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

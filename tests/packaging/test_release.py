@@ -1,7 +1,5 @@
 """The GitHub workflows, and the preconditions of `make release`, which tests its artefacts itself."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The SDK's wheel, installed alone in a new environment."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

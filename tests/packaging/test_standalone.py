@@ -1,7 +1,5 @@
 """Tests for the standalone binary, run in an empty directory with no Python on the PATH."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """A command survives restarts of its node under the shipped unit and a real systemd."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The built wheel, installed with only its runtime dependencies and run outside the source tree."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import sysconfig

@@ -1,7 +1,5 @@
 """The driver's order of operations, sleep times and error handling."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Startup, startup failures and shutdown of a real Raft process."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The exit code of the Raft process for each kind of error. test_process.py starts real processes."""
 
-from __future__ import annotations
-
 import errno
 import time
 from contextlib import closing

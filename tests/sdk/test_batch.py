@@ -1,7 +1,5 @@
 """The client's batch creation and audit queries."""
 
-from __future__ import annotations
-
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient

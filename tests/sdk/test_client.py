@@ -1,7 +1,5 @@
 """The client's methods, and its failover when nodes fail, time out or are down."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

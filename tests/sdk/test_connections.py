@@ -1,7 +1,5 @@
 """The blocking client, the asyncio client and the CLI's client, against servers that send scripted bytes."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

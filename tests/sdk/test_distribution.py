@@ -1,7 +1,5 @@
 """The declarations of the two distributions."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 

@@ -1,7 +1,5 @@
 """The blocking client with its default settings, while the leader of a real cluster freezes or dies."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The SDK's generated modules are current."""
 
-from __future__ import annotations
-
 import pytest
 
 from scripts.generate.sdk import GENERATED, PACKAGE

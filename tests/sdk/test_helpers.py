@@ -1,7 +1,5 @@
 """The client's helpers for pagination, query strings and headers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from horae_sdk._async.client import items_of

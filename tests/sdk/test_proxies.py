@@ -1,7 +1,5 @@
 """The clients follow the proxy variables. The proxy is tinyproxy, unless a test needs one that misbehaves."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Retries and their backoff, on a fake clock."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 from itertools import pairwise

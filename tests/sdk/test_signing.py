@@ -1,7 +1,5 @@
 """`verify_signature` accepts only what the server's own request builder has signed."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Jobs by name, Python values in requests, and the types that an application's type checker sees."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """The value of `${run:previous_success_due_at}`. Times are given in seconds after NOW_MS."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Real servers for alerts: a mail server, and an HTTPS server that stands in for the hosts of the chat services."""
 
-from __future__ import annotations
-
 import asyncio
 import email
 import email.policy

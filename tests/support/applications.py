@@ -1,7 +1,5 @@
 """Real nodes that require tokens, and applications that run tasks for them."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import time
@@ -10,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 from anyio.from_thread import start_blocking_portal
@@ -23,10 +21,8 @@ from node.base.keyring import read_keyring
 from node.launcher.cluster import LocalCluster
 from tests.support.paths import ROOT
 
-Value = TypeVar("Value")
 
-
-def eventually(poll: Callable[[], Value | None], timeout_s: float = 60) -> Value:
+def eventually[Value](poll: Callable[[], Value | None], timeout_s: float = 60) -> Value:
     """Return the first truthy result of `poll`."""
     deadline = time.monotonic() + timeout_s
     while not (value := poll()):

@@ -1,7 +1,5 @@
 """The certificate authority of `horae cluster init`, with its files in a test's folder."""
 
-from __future__ import annotations
-
 import math
 import ssl
 from datetime import UTC, datetime, timedelta

@@ -3,8 +3,6 @@
 It has the extras, user, environment and command that deploy/Containerfile declares, and busybox in place of Debian.
 """
 
-from __future__ import annotations
-
 import compileall
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """A real Docker Engine for tests, with one locally built image."""
 
-from __future__ import annotations
-
 import http.client
 import io
 import json

@@ -1,7 +1,5 @@
 """A server that reads one request and shuts down without responding."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Run the job manifests in examples/. tests/test_examples.py checks that a test runs each of them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """A release of the Helm chart on the test cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

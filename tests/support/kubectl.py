@@ -1,7 +1,5 @@
 """Access to the real Kubernetes cluster that scripts/with-kubernetes starts."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Measure the cost of Python code without a clock."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from types import FrameType

@@ -1,7 +1,5 @@
 """Helpers that leave further cases and examples to `make test-long`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

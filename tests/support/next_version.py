@@ -1,7 +1,5 @@
 """Make this process support one more cluster version. For real nodes, use `next_build.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

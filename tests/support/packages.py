@@ -1,7 +1,5 @@
 """Installation of Python packages into a test's virtual environment."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Make a product function raise for one job."""
 
-from __future__ import annotations
-
 import sys
 from pkgutil import resolve_name
 from typing import Any

@@ -1,7 +1,5 @@
 """Loopback ports for servers that bind them later, or again after a restart."""
 
-from __future__ import annotations
-
 from node.launcher.ports import PortBlock
 
 _reserved: list[PortBlock] = []

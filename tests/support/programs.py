@@ -1,7 +1,5 @@
 """Third-party servers that tests run as child processes."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

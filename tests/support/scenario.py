@@ -3,8 +3,6 @@
 `python -m tests.support.scenario` starts a node with these jobs for manual testing and for the README's screenshot.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import random

@@ -1,7 +1,5 @@
 """A server that responds to every request with the same bytes."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Small standalone binaries: the real launcher around a shell."""
 
-from __future__ import annotations
-
 import random
 import runpy
 import shutil

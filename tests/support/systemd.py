@@ -4,8 +4,6 @@ The container's root is an in-memory overlay of this machine's, so nothing that 
 process, mount, network and cgroup namespaces, cannot change kernel settings, and loads only the units in `units`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal
@@ -115,7 +113,7 @@ def _cgroup() -> Iterator[Path]:
     try:
         cgroup = Path(mounts[0], own, f"horae-test-{os.getpid()}")
         cgroup.mkdir()
-    except (IndexError, OSError):
+    except IndexError, OSError:
         pytest.skip("needs a writable cgroup2 hierarchy")
     try:
         yield cgroup

@@ -3,8 +3,6 @@
 Each is opened once, by real nodes, and the tests read the record of what happened.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hmac

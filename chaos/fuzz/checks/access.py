@@ -1,7 +1,5 @@
 """Check that a token reads and changes only what its role and team allow (docs/how-to/security.md)."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Check that a dry run and the real write get the same answer."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Check the limits of groups, and the exact effect of retries and `pause_on_failure` on jobs that were never edited."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 from math import inf

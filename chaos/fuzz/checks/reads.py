@@ -1,7 +1,5 @@
 """Check that lists, filters, previews and logs agree with the client's requests and with the jobs' histories."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -4,8 +4,6 @@ The expected requests follow docs/reference/http-targets.md and docs/how-to/noti
 code.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 from base64 import b64encode

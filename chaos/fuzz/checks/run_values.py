@@ -1,7 +1,5 @@
 """Check the `${run:previous_success_due_at}` that targets received against the history and the documented rule."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

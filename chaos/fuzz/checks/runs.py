@@ -3,8 +3,6 @@
 The rules are those of docs/concepts/delivery.md. The model judges ticks, skips and cancellations.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Run an application's tasks through a worker that fails at random, on the cluster that a scenario has left."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any

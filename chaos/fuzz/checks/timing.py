@@ -3,8 +3,6 @@
 Only runs that no fault or request disturbed are checked, and only against fields that did not change meanwhile.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Nemeses that do an administrator's work: transfer leadership, change members, pause all jobs and rotate keys."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import shlex

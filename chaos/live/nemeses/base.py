@@ -1,18 +1,14 @@
 """The steps and time limits that several nemeses share."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from chaos.live.cluster import READY_S, LiveCluster
 from chaos.live.node import LiveNode
 from chaos.live.plan import FaultFailed, Part, PlannedFault
-
-T = TypeVar("T")
 
 REJOIN_S = 60.0
 """Time allowed for a node to catch up after it has lost its data or its membership."""
@@ -81,7 +77,7 @@ async def in_background(work: Coroutine[Any, Any, None]) -> AsyncIterator[None]:
             await task
 
 
-async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:
+async def uninterrupted[T](work: Coroutine[Any, Any, T]) -> T:
     """Finish `work` even if the run ends meanwhile, because half of it would leave no working cluster to check."""
     task = asyncio.create_task(work)
     try:

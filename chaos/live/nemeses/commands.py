@@ -1,7 +1,5 @@
 """Nemeses that disturb a running command. The workload has no commands, so they check the result themselves."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

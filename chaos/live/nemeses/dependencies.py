@@ -1,7 +1,5 @@
 """Nemeses that hang what a member depends on: the reader of its log, DNS, its Raft process and S3."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

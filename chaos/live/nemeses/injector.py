@@ -1,7 +1,5 @@
 """Inject the faults of a schedule, and record their outcomes."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Nemeses that cut the links between members or to the targets, or change a member's address."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Nemeses that kill, pause, restart and upgrade the members' processes, or change their clocks."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator, Iterable, Mapping

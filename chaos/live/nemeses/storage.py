@@ -1,7 +1,5 @@
 """Nemeses that fill, damage, destroy or power off disks, and those that run the offline `horae cluster` commands."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Nemeses that attack a worker, its token or the member that it is connected to."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Simulated connections outside Raft: workers to gateways, and archive requests. They obey the network's cuts."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

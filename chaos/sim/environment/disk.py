@@ -3,8 +3,6 @@
 Where possible the error comes from LMDB itself, as with a full map or a corrupt file.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import random

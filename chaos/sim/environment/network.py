@@ -4,8 +4,6 @@ Messages blocked by a cut are retransmitted when it heals. Messages on a lost co
 possibly after a new connection has replaced it.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter, deque
 from collections.abc import Callable, Iterable

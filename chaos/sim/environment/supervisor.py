@@ -1,7 +1,5 @@
 """A model of the command executor and its supervisor, whose attempts survive a restart of the simulated node."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Sequence

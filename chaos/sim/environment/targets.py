@@ -1,7 +1,5 @@
 """Simulated targets and notification receivers, which record each call, and the scripted executors that call them."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import zlib

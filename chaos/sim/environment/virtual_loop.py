@@ -8,8 +8,6 @@ or `except` blocks. A paused process runs its pending callbacks in order when it
 no process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import heapq
@@ -98,7 +96,7 @@ class Process:
                 # Not close(): it can keep an unstarted coroutine's arguments, which then warn later.
                 for error in (_Killed, GeneratorExit):
                     with contextlib.suppress(Exception, _Killed, GeneratorExit):
-                        task.get_coro().throw(error())
+                        task.get_coro().throw(error())  # type: ignore[union-attr]
             self.tasks.clear()
         self.held.clear()
 
@@ -192,7 +190,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         self._running = process
         try:
             handle.context.run(handle.callback, *handle.args)
-        except (SystemExit, KeyboardInterrupt):
+        except SystemExit, KeyboardInterrupt:
             raise
         except BaseException as error:
             self.call_exception_handler({"exception": error})

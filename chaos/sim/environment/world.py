@@ -1,7 +1,5 @@
 """The state that all hosts of a simulation share, and the trace of what happens to them."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable

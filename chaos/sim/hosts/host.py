@@ -1,7 +1,5 @@
 """The common parts of simulated nodes and stateless workers: a clock, executors and pausing."""
 
-from __future__ import annotations
-
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 It wires together the same components as horae/server/serve.py, without sockets, HTTP or threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -5,8 +5,6 @@ node's real LogClient. A CrashPoint kills it before a commit (only immediate mes
 held message was sent), or halfway through sending the held messages.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

@@ -1,7 +1,5 @@
 """A worker that polls for tasks. It follows the rules of the SDK's worker, whose threads cannot be simulated."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass

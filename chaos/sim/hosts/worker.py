@@ -1,7 +1,5 @@
 """A simulated stateless worker, wired like horae/server/worker.py."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 

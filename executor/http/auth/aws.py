@@ -1,7 +1,5 @@
 """AWS Signature Version 4, computed by the AWS Common Runtime (`horae[aws]`)."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """The interface between the HTTP executor and an authentication scheme."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

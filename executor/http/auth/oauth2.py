@@ -1,7 +1,5 @@
 """The OAuth 2.0 client credentials grant (RFC 6749, 4.4), with a cache of access tokens."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import re
@@ -183,7 +181,7 @@ def _parse_response(response: Response, body: bytes) -> tuple[str, float]:
         raise RequestFailed(f"HTTP {response.status}{_describe_error(response.status, body)}")
     try:
         token = msgspec.json.decode(body, type=_TokenResponse, strict=False)  # some servers quote expires_in
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise RequestFailed("the response is not JSON with an access_token; check oauth2.token_url") from None
     if token.token_type.lower() != "bearer" or not _TOKEN.fullmatch(token.access_token):
         raise RequestFailed("the response has no valid bearer token")
@@ -195,6 +193,6 @@ def _describe_error(status: int, body: bytes) -> str:
         return "; redirects are not followed, so set oauth2.token_url to the final address"
     try:
         found = msgspec.json.decode(body, type=_ErrorResponse)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ""
     return f" {found.error}" + (f": {found.error_description}" if found.error_description else "")

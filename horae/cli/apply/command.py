@@ -1,7 +1,5 @@
 """The `horae job apply` command."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

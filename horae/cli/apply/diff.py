@@ -1,7 +1,5 @@
 """Field-by-field comparison of a manifest with the existing job."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import takewhile

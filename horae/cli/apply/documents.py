@@ -1,7 +1,5 @@
 """A set of manifests as a whole: the kinds of documents, shared defaults, and the checks that compare documents."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """The API requests that apply manifests and prune jobs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager

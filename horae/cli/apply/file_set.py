@@ -5,8 +5,6 @@ that set. Neither depends on where a repository is checked out. The second key i
 because a copy of a job has the same `source`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket
@@ -128,5 +126,5 @@ def _remote_of(root: Path) -> str:
     command = ["git", "-C", str(root), "-c", f"safe.directory={root}", "config", "--get", "remote.origin.url"]
     try:
         return subprocess.run(command, capture_output=True, timeout=GIT_TIMEOUT_S).stdout.decode().strip()
-    except (OSError, subprocess.TimeoutExpired, UnicodeDecodeError):
+    except OSError, subprocess.TimeoutExpired, UnicodeDecodeError:
         return ""

@@ -1,7 +1,5 @@
 """The `horae job validate` and `horae job schema` commands, which need no cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 

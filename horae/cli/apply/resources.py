@@ -1,7 +1,5 @@
 """Manifests that declare a team, a calendar or a group."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """The JSON Schema of manifests, derived from the API's request types."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

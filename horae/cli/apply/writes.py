@@ -3,8 +3,6 @@
 A step has the form of a change of POST /v1/changes:validate. Its `operation` is a method of the client.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections import Counter
 from collections.abc import Iterator, Sequence

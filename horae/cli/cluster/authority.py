@@ -1,7 +1,5 @@
 """A certificate authority for a cluster. Its certificates pass Python's strict verification."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -38,7 +36,7 @@ class CertificateAuthority:
         try:
             key = serialization.load_pem_private_key(key_pem, password=None)
             certificates = x509.load_pem_x509_certificates(certificate_pem)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise ValueError("the certificate or key is not unencrypted PEM") from None
         for certificate in certificates:
             if isinstance(key, ec.EllipticCurvePrivateKey) and certificate.public_key() == key.public_key():

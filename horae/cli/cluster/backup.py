@@ -1,7 +1,5 @@
 """`horae cluster backup`, `verify-backup`, `restore` and `forget-history`."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
@@ -145,7 +143,7 @@ def _copy_history(header: BackupHeader, parent: Path, data_dir: Path | None, ser
         raise CommandFailed(f"The backup was not written: {error}. Retry, or pass --no-history.") from None
 
 
-async def _download(parts: AsyncGenerator[bytes, None], file: BinaryIO) -> None:
+async def _download(parts: AsyncGenerator[bytes], file: BinaryIO) -> None:
     async with aclosing(parts):
         async for part in parts:
             file.write(part)

@@ -1,7 +1,5 @@
 """`horae cluster accept-time`."""
 
-from __future__ import annotations
-
 import click
 
 from horae.cli.support.api import call, client_options

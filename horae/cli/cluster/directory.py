@@ -7,8 +7,6 @@ cluster.json      The nodes' addresses, for adding nodes and renewing certificat
 NODE/             Everything that one node needs. Its paths are relative, so it can be moved.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import os

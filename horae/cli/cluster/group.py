@@ -1,7 +1,5 @@
 """The `horae cluster` command group."""
 
-from __future__ import annotations
-
 import click
 
 from horae.cli.cluster.backup import backup, forget_history, restore, verify_backup

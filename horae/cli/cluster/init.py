@@ -1,7 +1,5 @@
 """`horae cluster init`, `init-node`, `move-node` and `renew-certs`. They only write files and contact no node."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path

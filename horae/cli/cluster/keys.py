@@ -1,7 +1,5 @@
 """The `horae cluster keys` commands."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """The `horae cluster` commands that change the members, drain a node and list the workers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """`horae cluster recover` and `defrag`, which work on a stopped node's data directory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict

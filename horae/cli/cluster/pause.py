@@ -1,7 +1,5 @@
 """`horae cluster pause` and `resume`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import click

@@ -8,8 +8,6 @@ The file shows which step comes next, so an interrupted rotation resumes. Only t
 the file. In particular, the nodes' addresses are not taken from the cluster, which a holder of the old secret can join.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -1,7 +1,5 @@
 """`horae cluster status` and `alarm`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING

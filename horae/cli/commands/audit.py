@@ -1,7 +1,5 @@
 """The `horae audit` command."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The `horae job backfill` and `horae backfill` commands."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """The `horae calendar` commands."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """The `horae context` commands."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

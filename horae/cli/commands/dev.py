@@ -1,7 +1,5 @@
 """The `horae dev` command."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The `horae group` commands."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, cast
 
 import click

@@ -1,7 +1,5 @@
 """The commands about the caller's identity: `horae login`, `horae logout` and `horae whoami`."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """The `horae notify` commands."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import click

@@ -1,7 +1,5 @@
 """The `horae schedule` commands, which run locally."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Any, BinaryIO, Literal, get_args

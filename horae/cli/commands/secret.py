@@ -1,7 +1,5 @@
 """The `horae secret` commands."""
 
-from __future__ import annotations
-
 import sys
 from typing import IO, Any
 

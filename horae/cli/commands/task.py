@@ -1,7 +1,5 @@
 """The `horae task` commands."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """`horae doctor`: the nodes' findings, and those that need an outside view."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """`horae status`: the dashboard's overview on one terminal screen."""
 
-from __future__ import annotations
-
 import textwrap
 from contextlib import suppress
 from datetime import datetime

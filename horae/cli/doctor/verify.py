@@ -1,7 +1,5 @@
 """The `horae verify` command."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any

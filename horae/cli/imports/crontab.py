@@ -1,7 +1,5 @@
 """The `horae crontab` commands."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

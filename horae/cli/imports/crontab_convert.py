@@ -1,7 +1,5 @@
 """Conversion of crontab entries to jobs that behave as under Debian's cron."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Container, Iterator, Mapping, Sequence

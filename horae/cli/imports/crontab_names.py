@@ -1,7 +1,5 @@
 """Job names for shell commands: 'cd /srv/shop && php artisan schedule:run' is named 'shop-artisan-schedule-run'."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections import Counter, defaultdict

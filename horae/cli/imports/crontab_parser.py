@@ -1,7 +1,5 @@
 """Crontab parsing. Follows Debian's cron, and also accepts what only cronie accepts; see crontab(5)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace

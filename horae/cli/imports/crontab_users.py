@@ -4,8 +4,6 @@ A crontab does not say which kind it is, and may come from another machine. The 
 words, well-known names, and this machine's accounts and programs.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 import shutil

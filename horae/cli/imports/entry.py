@@ -1,7 +1,5 @@
 """Converted entries, which are the input of `run_import`, and their import results."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal

@@ -4,8 +4,6 @@ It differs from Horae in four ways: `*/2` does not count as a wildcard in a day 
 allowed, and every schedule follows the wall clock through a daylight saving change.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The steps that all import commands share: validate the entries, apply them, prune, and report."""
 
-from __future__ import annotations
-
 import copy
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Conversion of another scheduler's labels."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ The common ancestor is `source.digests`, which has a digest for each imported va
 merged key by key. A list is one value.
 """
 
-from __future__ import annotations
-
 import copy
 import hashlib
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Match entries to the jobs of earlier imports, and create, update or delete jobs through the API."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass

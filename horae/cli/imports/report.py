@@ -1,7 +1,5 @@
 """The output of an import: a preview, a diff, notes and errors."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence

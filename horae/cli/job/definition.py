@@ -1,7 +1,5 @@
 """The `horae job` commands that create, change and export the definitions of jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Any, cast

@@ -1,7 +1,5 @@
 """The loop of `horae job edit`: open the editor, save the job, and reopen the editor after an error or a conflict."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The `horae job explain` command."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING
 

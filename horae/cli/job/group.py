@@ -1,7 +1,5 @@
 """The `horae job` command group."""
 
-from __future__ import annotations
-
 import click
 
 from horae.cli.apply.command import apply

@@ -1,7 +1,5 @@
 """The `horae job history`, `diff` and `rollback` commands."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """The `horae job list` and `horae job show` commands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

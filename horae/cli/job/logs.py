@@ -1,7 +1,5 @@
 """The `horae job logs` command."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import click

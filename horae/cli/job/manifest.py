@@ -1,7 +1,5 @@
 """Convert a job to a manifest, merge concurrent changes, and save a changed manifest."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Sequence
 from typing import Any, NamedTuple

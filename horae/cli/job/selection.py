@@ -1,7 +1,5 @@
 """Select jobs by name, by label or all at once, and apply an operation to many of them."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple

@@ -1,7 +1,5 @@
 """The `horae job` commands that pause, resume, release and delete jobs."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence

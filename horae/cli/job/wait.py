@@ -1,7 +1,5 @@
 """Wait for a run and stream its log, for `horae job run --wait`."""
 
-from __future__ import annotations
-
 import asyncio
 
 from horae.cli.run.logs import LogPrinter
@@ -75,7 +73,7 @@ async def _next_state(printer: LogPrinter, run: Json, log: asyncio.Task[None] | 
         try:
             latest = await printer.client.run(run["run_id"])
             break
-        except (NoQuorum, Unreachable):
+        except NoQuorum, Unreachable:
             if loop.time() > deadline:
                 raise
             await asyncio.sleep(POLL_S)

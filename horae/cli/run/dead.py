@@ -1,10 +1,8 @@
 """The `horae run` commands for dead runs."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -13,7 +11,6 @@ from horae.cli.support.completers import complete_applications, complete_dead_ru
 from horae.cli.support.options import optional_job_argument
 from horae.cli.support.output import (
     PROGRESS_MIN_ITEMS,
-    Command,
     Json,
     combined,
     fields,
@@ -30,7 +27,7 @@ if TYPE_CHECKING:
     from horae_sdk import AsyncClient
 
 
-def _selection_options(verb: str) -> Callable[[Command], Command]:
+def _selection_options[Command: Callable[..., Any]](verb: str) -> Callable[[Command], Command]:
     return combined(
         click.argument("run_ids", metavar="[RUN_ID]...", nargs=-1, shell_complete=complete_dead_runs),
         click.option("--job", shell_complete=complete_jobs, help=f"{verb} all dead runs of this job (name or ID)."),

@@ -1,7 +1,5 @@
 """The `horae run` command group."""
 
-from __future__ import annotations
-
 import click
 
 from horae.cli.run.dead import dead, dismiss, redrive

@@ -1,7 +1,5 @@
 """The `horae run list`, `horae run show` and `horae run request` commands."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The `horae run logs` command."""
 
-from __future__ import annotations
-
 import codecs
 import re
 import sys
@@ -121,7 +119,7 @@ class LogPrinter:
 
         try:
             node_runs = await fetch_node_runs(self.client, run_id)
-        except (Refused, NoQuorum):  # A log can be read without a quorum.
+        except Refused, NoQuorum:  # A log can be read without a quorum.
             node_runs = []
         if not node_runs:
             await self._print_log(run_id)
@@ -133,7 +131,7 @@ class LogPrinter:
             try:
                 if self.follow or item["attempts"] or item["started_at"]:
                     await self._print_log(item["run_id"])
-            except (Refused, CommandFailed):
+            except Refused, CommandFailed:
                 missing.append(cell(item["node"]))
         if missing:
             raise CommandFailed(f"The log of {', '.join(missing)} is not available.")

@@ -1,7 +1,5 @@
 """The `horae run` commands that cancel a run, or report on its asynchronous attempt."""
 
-from __future__ import annotations
-
 from typing import IO, Any
 
 import click

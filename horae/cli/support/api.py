@@ -1,11 +1,9 @@
 """API access for commands: run a client and convert its errors to messages and exit codes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -27,7 +25,6 @@ if TYPE_CHECKING:
 
     from horae_sdk import AsyncClient, ClientError, Refused
 
-T = TypeVar("T")
 CA_HINT = "Set HORAE_CACERT, or the context's --ca-file (`horae context set`), to the CA that signed the certificate."
 SLOW_HINT = "The node may be overloaded, paused or waiting for its disk. Run `horae doctor` to find the cause."
 OPTIONAL_S = 3.0
@@ -78,7 +75,7 @@ async def connect(
         yield AsyncClient(server, token=token or "", cluster_id=cluster_id, retry_s=0, transport=transport, **options)
 
 
-def call(server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: str | None = None) -> T:
+def call[T](server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: str | None = None) -> T:
     """Run `work` with a connected client and return its result. Raises CommandFailed or ClusterUnavailable.
 
     `token` replaces the configured token with one derived from the cluster secret file, or "" for none.
@@ -126,7 +123,7 @@ def call(server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: str
         raise ClusterUnavailable(_with_outcome(message, error)) from None
 
 
-async def optional(request: Awaitable[T]) -> T | None:
+async def optional[T](request: Awaitable[T]) -> T | None:
     """Return the response, or None if the request fails or takes OPTIONAL_S, so that a command can do without it."""
     import asyncio
 
@@ -134,7 +131,7 @@ async def optional(request: Awaitable[T]) -> T | None:
 
     try:
         return await asyncio.wait_for(request, OPTIONAL_S)
-    except (ClientError, TimeoutError):
+    except ClientError, TimeoutError:
         return None
 
 
@@ -251,7 +248,7 @@ async def find_job_id(client: AsyncClient, text: str, team: str | None) -> str:
         return text
 
 
-async def if_found(request: Awaitable[T]) -> T | None:
+async def if_found[T](request: Awaitable[T]) -> T | None:
     """Return the response, or None for status 404."""
     from horae_sdk import Refused
 
@@ -276,7 +273,7 @@ async def _similar_names(client: AsyncClient, text: str, team: str | None) -> li
     return list(dict.fromkeys([*get_close_matches(text, names, cutoff=0.75), *containing]))[:SIMILAR_NAMES_MAX]
 
 
-async def for_each(
+async def for_each[T](
     items: Iterable[T], work: Callable[[T], Awaitable[None]], *, at_once: int = CONCURRENT_REQUESTS
 ) -> None:
     """Run `work` for the items concurrently. After an error, let the started ones finish and raise it."""

@@ -1,7 +1,5 @@
 """Shell completion of names and IDs, fetched from the cluster."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
@@ -44,7 +42,7 @@ def _completer(fetch: Fetch) -> Callable[[click.Context, click.Parameter, str], 
 
         try:
             items = asyncio.run(request())
-        except (ClientError, click.UsageError, TimeoutError, OSError):
+        except ClientError, click.UsageError, TimeoutError, OSError:
             return []
         matching = {str(item.value): item for item in items if str(item.value).startswith(prefix)}
         return [item for value, item in matching.items() if _SHELL_WORD.fullmatch(value)][:CANDIDATES_MAX]

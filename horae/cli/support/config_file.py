@@ -1,9 +1,7 @@
 """The TOML configuration file of `horae serve` and `horae worker`. Flags and environment variables override it."""
 
-from __future__ import annotations
-
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
@@ -13,7 +11,6 @@ from click.core import ParameterSource
 
 from horae.cli.support.contexts import read_toml, toml_scalar
 from horae.cli.support.options import FILE, Duration, setting
-from horae.cli.support.output import Command
 
 NOT_SETTINGS = frozenset({"config", "print_config", "help"})
 TABLES = {"peers": 'such as n1 = "10.0.0.1:7101"', "tags": 'such as zone = "eu"'}
@@ -63,7 +60,7 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
     return path
 
 
-def config_options(command: Command) -> Command:
+def config_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add --config and --print-config."""
     text = "Validate the settings, print them as TOML and exit."
     return setting(

@@ -1,7 +1,5 @@
 """Resolve server addresses, token and CA certificates from flags, the environment and contexts, in that order."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple

@@ -1,7 +1,5 @@
 """The contexts file, which stores named cluster connections and the current context."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping, Sequence
@@ -164,5 +162,5 @@ def read_toml(path: Path, where: str, *, missing_ok: bool = False) -> dict[str, 
         raise click.UsageError(f"{where}: cannot read file: {getattr(error, 'strerror', None) or error}") from None
     except tomllib.TOMLDecodeError as error:
         raise click.UsageError(f"{where}: invalid TOML: {error}") from None
-    except (ValueError, RecursionError):  # Python's own limits, which tomllib does not translate
+    except ValueError, RecursionError:  # Python's own limits, which tomllib does not translate
         raise click.UsageError(f"{where}: invalid TOML: a value is too long or too deeply nested") from None

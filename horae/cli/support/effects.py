@@ -1,7 +1,5 @@
 """Report what a job change has done, or would do, to work that is already due, and its warnings."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """The options that `horae serve`, `horae dev` and `horae worker` share."""
 
-from __future__ import annotations
-
 import click
 
 from horae.cli.support.options import FILE, Duration, NumberRange, parse_tags, setting_for

@@ -1,7 +1,5 @@
 """Print findings. The node decides what is a problem."""
 
-from __future__ import annotations
-
 import shutil
 import textwrap
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 The spec is imported on first use, so that `horae job --help` loads nothing but click.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache

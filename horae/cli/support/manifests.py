@@ -4,8 +4,6 @@ YAML follows version 1.2, where `on`, `no`, `12:30` and dates are strings. YAML 
 key `on` in a job's `notify` into `true`.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os
@@ -264,7 +262,7 @@ def _reject_constant(file: str, word: str) -> NoReturn:
 class _Loader(yaml.SafeLoader):
     """PyYAML's safe loader with the YAML 1.2 core schema, minus octal and hexadecimal numbers."""
 
-    yaml_implicit_resolvers: dict[str, list[tuple[str, re.Pattern[str]]]] = {}  # noqa: RUF012
+    yaml_implicit_resolvers: dict[str | None, list[tuple[str, re.Pattern[str]]]] = {}  # noqa: RUF012
     yaml_constructors = {  # noqa: RUF012
         tag: constructor
         for tag, constructor in yaml.SafeLoader.yaml_constructors.items()

@@ -1,7 +1,5 @@
 """Options shared by several commands."""
 
-from __future__ import annotations
-
 import dataclasses
 import math
 import re
@@ -12,7 +10,6 @@ from typing import Any
 import click
 
 from horae.cli.support.completers import complete_jobs, complete_teams
-from horae.cli.support.output import Command
 from horae.cli.support.times import parse_time
 from node.base.durations import accepted_form, parse_duration
 
@@ -76,7 +73,7 @@ POSITIVE_DURATION = Duration(NumberRange(0, min_open=True))
 TIME = Time()
 
 
-def setting(flag: str, *names: str, **attributes: Any) -> Callable[[Command], Command]:
+def setting[Command: Callable[..., Any]](flag: str, *names: str, **attributes: Any) -> Callable[[Command], Command]:
     """Declare an option that can also be set in the environment, such as HORAE_DATA_DIR for --data-dir."""
     name = names[0] if names else flag.removeprefix("--").replace("-", "_")
     attributes.setdefault("show_default", bool(attributes.get("default")))
@@ -154,7 +151,7 @@ team_option = click.option(
 )
 
 
-def optional_job_argument(command: Command) -> Command:
+def optional_job_argument[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the optional argument JOB. It can also be given as --job, like for `horae run redrive`."""
 
     def remember(context: click.Context, parameter: click.Parameter, job: str | None) -> None:

@@ -1,7 +1,5 @@
 """Output formatting: tables, JSON, YAML and progress bars."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil
@@ -11,12 +9,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from datetime import datetime
 from functools import reduce
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 Json = Mapping[str, Any]
-Command = TypeVar("Command", bound=Callable[..., Any])
 
 CELL_LENGTH_MAX = 80
 """Maximum characters in a table cell. Large enough that run IDs are never truncated."""
@@ -45,12 +42,12 @@ PROGRESS_MIN_ITEMS = 20
 """Bulk commands show no progress bar for fewer items than this."""
 
 
-def combined(*options: Callable[[Any], Any]) -> Callable[[Command], Command]:
+def combined[Command: Callable[..., Any]](*options: Callable[[Any], Any]) -> Callable[[Command], Command]:
     """Return one decorator that adds several options to a command, in this order."""
     return lambda command: reduce(lambda decorated, option: option(decorated), reversed(options), command)
 
 
-def _output_option(*formats: str) -> Callable[[Command], Command]:
+def _output_option[Command: Callable[..., Any]](*formats: str) -> Callable[[Command], Command]:
     text = "Output format. [default: table on a terminal, otherwise json]"
     return click.option("-o", "--output", type=click.Choice(formats), help=text)
 
@@ -98,7 +95,7 @@ def readable_time(time: str) -> str:
 def _local(time: str) -> datetime | None:
     try:
         return datetime.fromisoformat(time).astimezone()
-    except (ValueError, OverflowError):  # text from a job that only looks like a time
+    except ValueError, OverflowError:  # text from a job that only looks like a time
         return None
 
 

@@ -1,13 +1,11 @@
 """Pagination for list commands."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.output import Command, Json, combined, status_line
+from horae.cli.support.output import Json, combined, status_line
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient
@@ -17,7 +15,9 @@ LIMIT_MAX = 500
 """Copy of `node.interface.paging.LIST_LIMIT_MAX`, which is too slow to import for --help."""
 
 
-def page_options(*, limit: int = LIMIT_DEFAULT, has_all: bool = True) -> Callable[[Command], Command]:
+def page_options[Command: Callable[..., Any]](
+    *, limit: int = LIMIT_DEFAULT, has_all: bool = True
+) -> Callable[[Command], Command]:
     """Add the --limit and --cursor options. With `has_all`, also add --all, which the command receives as `every`."""
     limits, text = click.IntRange(1, LIMIT_MAX), "Maximum number of items per page."
     return combined(

@@ -1,7 +1,5 @@
 """Suggest the right command to users who type another tool's, such as kubectl's."""
 
-from __future__ import annotations
-
 import click
 
 _SYNONYMS = {"get": ("list", "show"), "describe": ("show",), "ls": ("list",), "rm": ("delete",), "patch": ("update",)}

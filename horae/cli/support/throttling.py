@@ -1,7 +1,5 @@
 """Wait after status 429. A bulk change can exceed a node's `requests_per_s`, and must slow down instead of failing."""
 
-from __future__ import annotations
-
 import asyncio
 
 import httpx

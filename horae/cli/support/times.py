@@ -1,7 +1,5 @@
 """Parse and format times."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, time, timedelta
 
@@ -41,7 +39,7 @@ def parse_time(text: str) -> str:
         else:
             moment = datetime.fromisoformat(text.upper())
         return (moment if moment.tzinfo else moment.astimezone()).isoformat().replace("+00:00", "Z")
-    except (OverflowError, OSError):
+    except OverflowError, OSError:
         raise ValueError(f"{text!r} is out of range") from None
 
 

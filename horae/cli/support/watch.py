@@ -1,7 +1,5 @@
 """The `--watch` option: poll a request and show each result."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress

@@ -1,7 +1,5 @@
 """The `horae bench` command. The benchmarks are in the `bench` package."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from functools import partial

@@ -1,7 +1,5 @@
 """Run many workers in one process, for `horae bench workers`. Each has its own connection, session and executors."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

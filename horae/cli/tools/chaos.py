@@ -1,7 +1,5 @@
 """The `horae chaos` command group. The test harness is in the `chaos` package."""
 
-from __future__ import annotations
-
 import click
 
 from horae.cli.tools.chaos_fuzz import fuzz

@@ -1,7 +1,5 @@
 """`horae chaos fuzz`: search for a failing request sequence, or replay one."""
 
-from __future__ import annotations
-
 import math
 import os
 import secrets

@@ -1,7 +1,5 @@
 """`horae chaos live`: inject faults into real node processes."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import shutil

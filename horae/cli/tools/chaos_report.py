@@ -1,7 +1,5 @@
 """`horae chaos report`: check a recorded history and render it as HTML."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """`horae chaos sim`: run deterministic cluster simulations and report the results."""
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

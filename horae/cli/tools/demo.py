@@ -1,7 +1,5 @@
 """The `horae demo` command: start the nodes, create jobs, show runs and clean up."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

@@ -1,7 +1,5 @@
 """The demo's sample jobs and the HTTP servers that they call."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

@@ -1,7 +1,5 @@
 """The demo's `horae serve` processes, which are restarted when killed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

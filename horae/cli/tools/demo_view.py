@@ -1,7 +1,5 @@
 """The demo's output: plain lines, or a live view of nodes, jobs and recent runs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ which compress to about a byte each. Fields without a column go into the JSON co
 needs no change here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from operator import attrgetter
 from typing import Any
@@ -116,7 +114,7 @@ def tick_entries_of(rows: pa.Table) -> list[TickEntry]:
 
     ran = [state == "succeeded" or (state != "skipped" and has_executed(row)) for row, state in enumerate(states)]
     is_backfill = pc.not_equal(rows["id_suffix"], "").to_pylist()
-    return list(map(TickEntry, *numbers, states, rows["reason"].to_pylist(), ran, is_backfill))
+    return list(map(TickEntry, *numbers, states, rows["reason"].to_pylist(), ran, is_backfill, strict=False))
 
 
 def ended_ms_of(rows: pa.Table) -> pa.ChunkedArray:

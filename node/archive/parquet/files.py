@@ -4,8 +4,6 @@ A file is sorted by job and due time, so one job's runs are in few row groups. A
 thread. They raise OSError, or ValueError for a damaged file. Importing this module takes 0.1 s and 15 MB.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack

@@ -6,8 +6,6 @@ index answers in microseconds. It sits between the last row group and the footer
     row groups | Bloom filters | directory | directory size, CRC-32, magic | footer | footer size, "PAR1"
 """
 
-from __future__ import annotations
-
 import os
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Find the newest runs of a selection, or the ticks of jobs, in history files. Blocking: call it in a thread."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager

@@ -4,8 +4,6 @@ Removing fields is not enough: Quartz and EventBridge count Sunday as 1, and Eve
 is read in every dialect that accepts it, and each reading is translated exactly or not at all.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress

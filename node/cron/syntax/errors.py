@@ -1,7 +1,5 @@
 """Schedule errors."""
 
-from __future__ import annotations
-
 
 class InvalidSchedule(ValueError):
     """An invalid schedule, time zone or timestamp.

@@ -1,7 +1,5 @@
 """Definitions and parsing of the five cron fields. The caller has already checked length and character set."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

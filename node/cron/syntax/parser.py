@@ -1,7 +1,5 @@
 """Schedule expression parser. It rejects any syntax on which cron implementations disagree."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Exact replacements for steps that exceed their range, such as `*/60`. Debian's cron matches only the first value."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 
@@ -25,7 +23,7 @@ def replace_oversized_steps(fields: Sequence[str]) -> str | None:
     if _needs_both_days(fields[2], fields[4]) and not _needs_both_days(day, weekday):
         try:
             day, weekday = next(_intersections(day, weekday))
-        except (ParseError, StopIteration):
+        except ParseError, StopIteration:
             return None
     return f"{minute} {hour} {day} {month} {weekday}"
 

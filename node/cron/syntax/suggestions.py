@@ -4,8 +4,6 @@ A suggestion is valid and means the same as the input: it corrects the spelling 
 If that is not possible, as for a value out of range, there is no suggestion.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Callable, Iterator

@@ -9,8 +9,6 @@ The header lists the files of the history archive. They are immutable and large,
 copy of each, in a folder next to them. Run logs are not included; they are in the nodes' files or the log store.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

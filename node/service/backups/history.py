@@ -1,7 +1,5 @@
 """The copies of history files that the backups in one store share."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress

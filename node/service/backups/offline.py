@@ -1,7 +1,5 @@
 """Operations on a stopped node's data directory: recover, back up and defragment. All raise StoreUnusable."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

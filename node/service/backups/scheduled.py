@@ -3,8 +3,6 @@
 The nodes claim each interval's backup through the log, so the cluster takes one, whichever nodes fail.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,14 +1,12 @@
 """Destinations for backups: a folder or an S3 prefix. A backup gets its name only once it is complete."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import BinaryIO, ParamSpec, Protocol, TypeVar
+from typing import BinaryIO, Protocol
 
 from node.base.config import ConfigError
 from node.base.s3 import PART_BYTES, S3Store, StoreError
@@ -17,9 +15,6 @@ from raftlog.storage.disk import sync_path
 S3_SCHEME = "s3://"
 PARTIAL = ".partial"
 _THREAD = ThreadPoolExecutor(1, "backup-folder")
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 
 class BackupStore(Protocol):
@@ -102,7 +97,7 @@ def publish(file: BinaryIO, partial: Path, target: Path) -> None:
     sync_path(target.parent)
 
 
-def _in_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> asyncio.Future[T]:
+def _in_thread[**P, T](function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> asyncio.Future[T]:
     return asyncio.get_running_loop().run_in_executor(_THREAD, lambda: function(*args, **kwargs))
 
 

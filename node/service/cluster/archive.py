@@ -1,7 +1,5 @@
 """The archive service: its status, requests from other nodes, and files that have too few copies."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import replace

@@ -1,13 +1,10 @@
 """The diagnosis service: the one verdict on the cluster's health. See "Diagnosis" in node/DESIGN.md."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from itertools import chain, groupby, islice
-from typing import Generic, TypeVar
 
 from executor.base import watchdog
 from node.cron.zones import updated_tzdata_version
@@ -39,10 +36,8 @@ ALIKE_MAX = 5
 """Findings with the same code, node and team. One team cannot flood the list."""
 SWEEP_ROWS_MAX = 10_000
 
-Row = TypeVar("Row", Job, DueTick)
 
-
-class _Sweep(Generic[Row]):
+class _Sweep[Row: (Job, DueTick)]:
     """A search for one finding per team in a table that has no index by team.
 
     Each step continues where the last one ended, so the many rows of one team cannot hide those of another.

@@ -1,7 +1,5 @@
 """Cluster-wide pause and resume, and the preview of what a resume would start."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Sequence

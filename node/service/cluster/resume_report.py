@@ -4,8 +4,6 @@ The schedulers record the skips afterwards, which takes a while for a large back
 are certain to be skipped, so that its commands repeat no work. Each job's health and alerts have the recorded ticks.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The cluster service: status, draining, purging, leadership transfer, membership and backups."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter

@@ -1,7 +1,5 @@
 """Find the jobs that no live node can run, and the nodes that cannot reach a target."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import islice

@@ -1,7 +1,5 @@
 """The dependencies that all services share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 

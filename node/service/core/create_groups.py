@@ -4,8 +4,6 @@ A command costs every node many times as much as one more job in it, so a caller
 caller that sends one request at a time never waits, and no caller waits for another.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

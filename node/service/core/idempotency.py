@@ -1,7 +1,5 @@
 """The request digests that are stored with idempotency keys."""
 
-from __future__ import annotations
-
 from functools import cache
 from hashlib import blake2b
 from typing import Any

@@ -6,8 +6,6 @@ reveals nothing that the list does not show anyway. A scan that ends at its limi
 so its cursor is encrypted instead (`Reads.scan_cursor`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import binascii
@@ -15,7 +13,6 @@ import hmac
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from hashlib import blake2b
-from typing import TypeVar
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -26,7 +23,6 @@ from node.interface.paging import CURSOR_LENGTH_MAX
 
 CHECK_BYTES = 6
 
-T = TypeVar("T")
 
 TURN = 500
 TURN_S = 0.005
@@ -37,7 +33,7 @@ PAGE_BYTES_MAX = 512 * 1024
 """Stored size at which a page ends, even if it has fewer items than requested."""
 
 
-async def in_turns(items: Iterable[T]) -> AsyncIterator[T]:
+async def in_turns[T](items: Iterable[T]) -> AsyncIterator[T]:
     """Iterate over `items`, yielding to the event loop regularly. The consumer's time counts too."""
     clock = asyncio.get_running_loop().time
     started_s = clock()
@@ -53,7 +49,7 @@ def stored_bytes(item: object) -> int:
     return len(msgspec.msgpack.encode(item))
 
 
-def take_page(items: Iterable[T], limit: int) -> tuple[list[T], bool]:
+def take_page[T](items: Iterable[T], limit: int) -> tuple[list[T], bool]:
     """Return the first items, up to `limit` and PAGE_BYTES_MAX but at least one, and whether more follow."""
     page: list[T] = []
     size = 0
@@ -98,7 +94,7 @@ def decode_cursor(listing: str, cursor: str | None, secrets: Iterable[bytes] = (
         if raw[:CHECK_BYTES] != _check(listing, last):
             raise ValueError
         return last
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise invalid_cursor() from None
 
 

@@ -1,11 +1,8 @@
 """Writes: propose a command to the Raft log once, and report accurately whether it may have been applied."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
-from typing import TypeVar
 
 from node.base.clock import Clock
 from node.base.version_hold import HOLD_REMEDY, describe_hold, holders
@@ -40,9 +37,6 @@ from statemachine.protocol import commands
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import AnyReply, Audited, Command, NoteAction
 from statemachine.reader import StateReader
-
-T = TypeVar("T")
-Result = TypeVar("Result")
 
 WRITE_TIMEOUT_S = 10.0
 SLICE = 100
@@ -177,7 +171,7 @@ def expect_ok(reply: AnyReply) -> None:
         raise HoraeError(f"The cluster rejected the change: {reply.code}.")
 
 
-async def read_after_commit(done: str, read: Awaitable[T], *, may_expire: bool = False) -> T:
+async def read_after_commit[T](done: str, read: Awaitable[T], *, may_expire: bool = False) -> T:
     """Read back the result of a committed write. Turn a failure into OutcomeUnknown, since the write did happen.
 
     With `may_expire`, raise NotFound if the result is gone: an idempotency key can outlive it, and no retry would help.
@@ -192,7 +186,7 @@ async def read_after_commit(done: str, read: Awaitable[T], *, may_expire: bool =
         raise OutcomeUnknown(f"{done}, but this node could not read the result: {error}") from error
 
 
-async def in_slices(propose: Callable[[T], Awaitable[Result]], items: Sequence[T]) -> list[Result]:
+async def in_slices[T, Result](propose: Callable[[T], Awaitable[Result]], items: Sequence[T]) -> list[Result]:
     """Propose a command for each item, SLICE at a time, and return the replies."""
     replies: list[Result] = []
     for start in range(0, len(items), SLICE):

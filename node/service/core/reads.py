@@ -3,8 +3,6 @@
 A linearizable read first gets a read index and only then opens its read view, because an older view could be stale.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import (
@@ -12,7 +10,6 @@ from contextlib import (
     asynccontextmanager,
     contextmanager,
 )
-from typing import TypeVar
 
 from node.base.keyring import KeyStore
 from node.interface.access import CALLER
@@ -30,8 +27,6 @@ from statemachine.model.records import (
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 from statemachine.store.errors import CorruptState
-
-T = TypeVar("T")
 
 BARRIER_TIMEOUT_S = 5.0
 SCANS_MAX = 32
@@ -107,7 +102,7 @@ class Reads:
             return encode_cursor(listing, last)
         return encode_cursor(listing, last, keyring.cluster_secret.primary)
 
-    async def page(
+    async def page[T](
         self,
         listing: str,
         items_after: Callable[[ReadView, str | None], Iterator[T]],

@@ -4,8 +4,6 @@ The ID of an owned API token is `ULID-KEY`, where the *owner key* is the start o
 Ownership thus outlasts the creating token and the audit log. The audit log supplies the owners' names.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from itertools import islice

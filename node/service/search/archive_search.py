@@ -1,13 +1,11 @@
 """Search the archive's files in a thread, so that the search does not stall the event loop."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from threading import Event
-from typing import TYPE_CHECKING, BinaryIO, TypeVar
+from typing import TYPE_CHECKING, BinaryIO
 
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
@@ -19,7 +17,6 @@ from statemachine.model.history_files import HistoryFile
 if TYPE_CHECKING:
     from node.archive.parquet.query import Query
 
-T = TypeVar("T")
 SEARCHES_MAX = 4
 """Concurrent searches on one node. One team gets up to half."""
 EMPTY_SEARCH_S = 5.0
@@ -33,7 +30,7 @@ class _Unreadable(Exception):
         self.file = file
 
 
-async def search(store: ArchiveStore, clock: Clock, files: list[HistoryFile], ask: Callable[[Query], T]) -> T:
+async def search[T](store: ArchiveStore, clock: Clock, files: list[HistoryFile], ask: Callable[[Query], T]) -> T:
     """Return what `ask` finds in `files`. Raise Unavailable if a file that is needed cannot be read.
 
     If the local copy of such a file is missing or damaged, another member's is fetched first.

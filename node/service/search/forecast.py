@@ -5,8 +5,6 @@ job that runs often has its next tick soon, so the first minutes get most of the
 that are due, not on all jobs.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Reuse a forecast that was expensive, and refresh it in the background."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from dataclasses import dataclass, replace

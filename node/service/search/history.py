@@ -4,8 +4,6 @@ One read view gives both the runs in LMDB and the list of files, so a run that i
 them. Cursors are run ids, which archiving and compaction do not change.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress

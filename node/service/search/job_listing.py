@@ -4,8 +4,6 @@ Each order is a stream of (position, job) read from an index. A page applies the
 it is full or has scanned JOBS_SCAN_MAX jobs, and its cursor is the last position.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

@@ -8,8 +8,6 @@ No fixed order works. With 200,000 jobs, the indexes alone found nothing for a c
 gave at most 13 runs of a rare label in a second. Taking turns filled both pages within 41 ms.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AsyncExitStack

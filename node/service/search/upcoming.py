@@ -1,7 +1,5 @@
 """Upcoming starts: runs that were created ahead or await a retry, merged with computed future ticks."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import AsyncIterator, Iterator
 from itertools import islice

@@ -6,8 +6,6 @@ of files, so edits and archiving during the check cannot make a tick look lost.
 An unreadable file fails the request. Otherwise a scheduled check would pass while the archive is down.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice, takewhile
 from typing import Annotated

@@ -1,7 +1,5 @@
 """The application service: register releases, list tasks and workers, and find a one-off job by its key."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """The service that answers the polls of task workers."""
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

@@ -5,8 +5,6 @@ expects to get and leaves the line, so one due run causes one proposal per node,
 reservation is only a hint: the state machine decides who gets a run.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """The Horae application of the benchmark."""
 
-from __future__ import annotations
-
 from horae_sdk.tasks import Tasks
 from scripts.peers.apps.starts import record
 

@@ -1,7 +1,5 @@
 """The procrastinate application of the benchmark."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import procrastinate

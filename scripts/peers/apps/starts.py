@@ -1,7 +1,5 @@
 """The whole work of a task in either system."""
 
-from __future__ import annotations
-
 import os
 import time
 

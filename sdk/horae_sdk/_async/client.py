@@ -1,7 +1,5 @@
 """The asyncio client of the HTTP API."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os
@@ -430,7 +428,7 @@ class AsyncClient:
         attempt: int | None = None,
         from_attempt: int | None = None,
         resumes_max: int | None = None,
-    ) -> AsyncGenerator[LogEvent, None]:
+    ) -> AsyncGenerator[LogEvent]:
         """Yield a run's log from the start and then live, until `attempt` (default: the whole run) has finished.
 
         The events are `attempt` (an attempt starts), `log` (a piece of output), `notice` (the log is unavailable) and
@@ -936,11 +934,11 @@ class AsyncClient:
         """Remove a voter, whether it is running or not, and return the remaining `members`."""
         return await self._json("DELETE", with_query("/v1/cluster/members", {"node": node}))
 
-    def backup(self) -> AsyncGenerator[bytes, None]:
+    def backup(self) -> AsyncGenerator[bytes]:
         """Stream a backup of the cluster's state, as `horae cluster backup` does."""
         return self._transport.stream("/v1/cluster/snapshot", {})
 
-    def history_file(self, name: str) -> AsyncGenerator[bytes, None]:
+    def history_file(self, name: str) -> AsyncGenerator[bytes]:
         """Stream a file of the history archive, given its name in a backup's header."""
         return self._transport.stream(f"/v1/cluster/history/{name}", {})
 

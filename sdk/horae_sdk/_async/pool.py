@@ -1,7 +1,5 @@
 """The connections to the nodes, direct or through the proxy that the environment selects."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The loop that sends a request until a node gives a conclusive response."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import ssl
@@ -102,9 +100,7 @@ class AsyncTransport:
                 raise rejection
         raise tries.error()
 
-    async def stream(
-        self, target: str, headers: Mapping[str, str], *, retry: bool = True
-    ) -> AsyncGenerator[bytes, None]:
+    async def stream(self, target: str, headers: Mapping[str, str], *, retry: bool = True) -> AsyncGenerator[bytes]:
         """Yield the response body of a GET request. Raises ClientError. A stream is not retried once it has started."""
         tries = Tries(self.addresses, read_only=True, repeatable=True, retry_s=self._retry_s if retry else 0)
         for address, wait_s in tries:

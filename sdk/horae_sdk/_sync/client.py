@@ -1,8 +1,6 @@
 # Generated from _async/client.py by `make sdk`. Do not edit.
 """The blocking client of the HTTP API."""
 
-from __future__ import annotations
-
 import math
 import os
 import ssl
@@ -427,7 +425,7 @@ class Client:
         attempt: int | None = None,
         from_attempt: int | None = None,
         resumes_max: int | None = None,
-    ) -> Generator[LogEvent, None]:
+    ) -> Generator[LogEvent]:
         """Yield a run's log from the start and then live, until `attempt` (default: the whole run) has finished.
 
         The events are `attempt` (an attempt starts), `log` (a piece of output), `notice` (the log is unavailable) and
@@ -921,11 +919,11 @@ class Client:
         """Remove a voter, whether it is running or not, and return the remaining `members`."""
         return self._json("DELETE", with_query("/v1/cluster/members", {"node": node}))
 
-    def backup(self) -> Generator[bytes, None]:
+    def backup(self) -> Generator[bytes]:
         """Stream a backup of the cluster's state, as `horae cluster backup` does."""
         return self._transport.stream("/v1/cluster/snapshot", {})
 
-    def history_file(self, name: str) -> Generator[bytes, None]:
+    def history_file(self, name: str) -> Generator[bytes]:
         """Stream a file of the history archive, given its name in a backup's header."""
         return self._transport.stream(f"/v1/cluster/history/{name}", {})
 

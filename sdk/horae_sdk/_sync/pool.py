@@ -1,8 +1,6 @@
 # Generated from _async/pool.py by `make sdk`. Do not edit.
 """The connections to the nodes, direct or through the proxy that the environment selects."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import threading

@@ -1,8 +1,6 @@
 # Generated from _async/transport.py by `make sdk`. Do not edit.
 """The loop that sends a request until a node gives a conclusive response."""
 
-from __future__ import annotations
-
 import base64
 import ssl
 import time
@@ -102,7 +100,7 @@ class Transport:
                 raise rejection
         raise tries.error()
 
-    def stream(self, target: str, headers: Mapping[str, str], *, retry: bool = True) -> Generator[bytes, None]:
+    def stream(self, target: str, headers: Mapping[str, str], *, retry: bool = True) -> Generator[bytes]:
         """Yield the response body of a GET request. Raises ClientError. A stream is not retried once it has started."""
         tries = Tries(self.addresses, read_only=True, repeatable=True, retry_s=self._retry_s if retry else 0)
         for address, wait_s in tries:

@@ -3,8 +3,6 @@
 Each Django task is a Horae task named after its module path, and each `enqueue` is a one-off with a random key.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import secrets

@@ -1,7 +1,5 @@
 """The tasks of a Django project: their settings, discovery, transactions and database connections."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """An application's tasks: their declarations, and the worker that can run in its lifespan."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl
@@ -16,7 +14,7 @@ from horae_sdk.tasks.calls import AroundRun
 from horae_sdk.tasks.jobs import Jobs, log
 from horae_sdk.tasks.release import Release
 from horae_sdk.tasks.supervisor import CONCURRENCY, GRACE_S, Supervisor, check_limits, is_temporary
-from horae_sdk.tasks.task import Defer, P, R, Task
+from horae_sdk.tasks.task import Defer, Task
 from horae_sdk.tasks.threads import ThreadSlot, in_daemon_thread
 
 DEADLINE_S = 5.0
@@ -52,9 +50,9 @@ class Tasks:
         self.defer: Defer = lambda send: False
 
     @overload
-    def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    def task[**P, R](self, function: Callable[P, R], /) -> Task[P, R]: ...
     @overload
-    def task(
+    def task[**P, R](
         self, /, *, name: str | None = None, **options: Unpack[TaskOptions]
     ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
 
@@ -67,7 +65,7 @@ class Tasks:
         declare = partial(self._declare, name=name, options=options, schedule=None)
         return declare if function is None else declare(function)
 
-    def cron(
+    def cron[**P, R](
         self, schedule: str | list[str], *, name: str | None = None, **options: Unpack[TaskOptions]
     ) -> Callable[[Callable[P, R]], Task[P, R]]:
         """Declare a task that runs on a schedule. A cron expression needs `tz`. See `task` for the options."""
@@ -75,7 +73,7 @@ class Tasks:
             raise TypeError('cron needs a schedule, as in @tasks.cron("0 2 * * *", tz="UTC").')
         return partial(self._declare, name=name, options=options, schedule=schedule)
 
-    def _declare(
+    def _declare[**P, R](
         self, function: Callable[P, R], name: str | None, options: Mapping[str, Any], schedule: str | list[str] | None
     ) -> Task[P, R]:
         name = name or getattr(function, "__name__", "")

@@ -1,7 +1,5 @@
 """An attempt that a worker holds, and the timers that stop its function."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """One call of a task's function, and the report of how it ended."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import traceback

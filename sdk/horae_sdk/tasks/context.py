@@ -1,7 +1,5 @@
 """The run that a task's function is working on."""
 
-from __future__ import annotations
-
 import threading
 from contextvars import ContextVar
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A schedule is the job APPLICATION.TASK, and a one-off is APPLICATION.TASK.KEY. D
 applications, tasks and keys cannot collide. The job's `args` are the function's arguments by name.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

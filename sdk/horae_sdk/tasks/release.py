@@ -1,7 +1,5 @@
 """The tasks and schedules that one version of an application declares."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from typing import Any, cast

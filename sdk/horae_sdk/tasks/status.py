@@ -1,7 +1,5 @@
 """The status of a one-off."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass, field
 from datetime import datetime

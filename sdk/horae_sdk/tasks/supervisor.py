@@ -1,7 +1,5 @@
 """Pull runs for free slots, renew their leases and report their results. See "Tasks" in sdk/DESIGN.md."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

@@ -1,7 +1,5 @@
 """A function that Horae can run, and its pending one-offs."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time
@@ -11,7 +9,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from difflib import get_close_matches
 from functools import partial, update_wrapper
-from typing import Any, Generic, ParamSpec, TypeVar, Unpack, cast
+from typing import Any, Unpack, cast
 from uuid import UUID
 
 from horae_sdk.errors import Conflict, NotFound
@@ -20,8 +18,6 @@ from horae_sdk.tasks.arguments import Parameters
 from horae_sdk.tasks.jobs import OPTIONS, Jobs
 from horae_sdk.tasks.status import Status, read_output, status_of
 
-P = ParamSpec("P")
-R = TypeVar("R")
 Key = str | int | UUID
 When = datetime | timedelta | str
 """A time with a time zone, or a delay such as `timedelta(days=3)` or "3d"."""
@@ -43,7 +39,7 @@ class Scheduled:
     arguments: dict[str, Any]
 
 
-class Task(Generic[P, R]):
+class Task[**P, R]:
     """A function declared with `Tasks.task` or `Tasks.cron`. Calling it calls the function directly.
 
     A key is the caller's own name for a one-off, such as an order number. Each task has its own keys. The methods raise
@@ -201,5 +197,5 @@ def _time(when: When) -> dict[str, Any]:
     raise TypeError(f'The time must be a datetime, a timedelta or a delay such as "3d", not {type(when).__name__}.')
 
 
-async def _in_thread(call: Callable[[], R]) -> R:
+async def _in_thread[R](call: Callable[[], R]) -> R:
     return await asyncio.get_running_loop().run_in_executor(_REQUESTS, call)

@@ -1,7 +1,5 @@
 """Run functions inside the application's own process."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import threading
@@ -12,10 +10,10 @@ from functools import partial
 from typing import Any
 
 from horae_sdk.tasks.calls import AroundRun, Assignment, Call, Report
-from horae_sdk.tasks.task import R, Task
+from horae_sdk.tasks.task import Task
 
 
-def in_daemon_thread(function: Callable[[], R]) -> asyncio.Future[R]:
+def in_daemon_thread[R](function: Callable[[], R]) -> asyncio.Future[R]:
     """Call a function in a new thread that, unlike that of `asyncio.to_thread`, never delays the process's exit."""
     future: Future[R] = Future()
     future.set_running_or_notify_cancel()

@@ -3,8 +3,6 @@
 It exchanges lines of JSON with the supervisor: an empty line when it is ready, and then a report for each assignment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

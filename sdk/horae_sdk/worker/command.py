@@ -1,7 +1,5 @@
 """The worker command, for `python -m horae_sdk` and for a framework's own command line."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Find the application that a command names."""
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import logging

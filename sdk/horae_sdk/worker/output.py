@@ -1,7 +1,5 @@
 """Keep the worker running while nobody reads its output."""
 
-from __future__ import annotations
-
 import os
 import select
 import sys

@@ -3,8 +3,6 @@
 Children are new interpreters, because a fork would share the application's connections and lose its threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os
@@ -146,7 +144,7 @@ class ProcessSlot:
         """Return the child's next line, or nothing if it has exited."""
         try:
             return await self._reader.readuntil()
-        except (asyncio.IncompleteReadError, OSError):
+        except asyncio.IncompleteReadError, OSError:
             return b""
 
     def _read_output(self) -> None:

@@ -5,8 +5,6 @@ shutdowns do not count. After the first loss, only committed starts count. A nod
 the limit one at a time.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Any
 

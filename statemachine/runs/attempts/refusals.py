@@ -1,7 +1,5 @@
 """Let a run wait after an attempt that was refused. See "Refusals" in DESIGN.md."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from statemachine.model.job_spec import outage_retries

@@ -9,8 +9,6 @@ attempt's timeout. When the lease expires, the bucket owner proposes Release and
 use the cluster clock, so they expire late rather than early.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

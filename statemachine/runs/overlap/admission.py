@@ -5,8 +5,6 @@ Blocked runs are *parked* in release order, until promotion.py lets them through
 idle jobs.
 """
 
-from __future__ import annotations
-
 from itertools import islice, takewhile
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Make a job late if one of its own runs blocks its ticks for unusually long."""
 
-from __future__ import annotations
-
 from statemachine.model.health import WAITING, WAITING_DETAIL
 from statemachine.model.records import Job, JobError, Run, RunKind, SkipReason
 from statemachine.runs.scopes import active_ids

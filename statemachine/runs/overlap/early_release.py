@@ -5,8 +5,6 @@ is taken back: the run is `scheduled` again, and its overlap policy applies at i
 back safely without its holder, so until the holder has withdrawn it, it still counts against the job's limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

@@ -4,8 +4,6 @@ Whatever ends an active run promotes the parked ones in the same apply, so a cra
 parked runs therefore has an active run, or is recorded as postponed because its team has used up the apply's budget.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 

@@ -4,8 +4,6 @@ A re-armed run is scheduled again and keeps its fencing token. Each tick therefo
 decrease.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from operator import attrgetter
 

@@ -4,8 +4,6 @@ The ticker applies the policy to the ticks that it fires late (node/policy/accou
 the result. If the cluster is down from 01:59:58 to 09:00, the tick at 02:00 is missed, although it has a run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

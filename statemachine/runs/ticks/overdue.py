@@ -3,8 +3,6 @@
 The obstacle does not matter: it may be a node, a worker, a slot, a quota, a group or a destination.
 """
 
-from __future__ import annotations
-
 from itertools import dropwhile, islice, takewhile
 from operator import attrgetter
 

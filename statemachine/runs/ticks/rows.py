@@ -3,8 +3,6 @@
 The ticks of an `all_nodes` job are followed on one node, so their runs are that node's node runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from statemachine.model.records import Run, RunKind

@@ -4,8 +4,6 @@ A job has few such runs, so its change visits them all. A withdrawn run is skipp
 the job fires the tick again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice, takewhile
 

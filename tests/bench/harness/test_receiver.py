@@ -1,7 +1,5 @@
 """Tests for the nginx receiver and the figures that are computed from its log."""
 
-from __future__ import annotations
-
 import ssl
 import sys
 import time

@@ -1,7 +1,5 @@
 """Tests of the checkers for the history archive."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

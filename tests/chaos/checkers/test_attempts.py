@@ -1,7 +1,5 @@
 """Tests of the checkers for claims, fencing tokens, attempt results and asynchronous completion."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

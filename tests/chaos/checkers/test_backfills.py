@@ -1,7 +1,5 @@
 """Tests of the checkers for backfills and overrides."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import date

@@ -1,7 +1,5 @@
 """Tests of the checker for dead runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

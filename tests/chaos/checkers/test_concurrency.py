@@ -1,7 +1,5 @@
 """Tests of the checkers for overlap, concurrency limits, quotas and catch-up order."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

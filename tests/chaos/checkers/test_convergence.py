@@ -1,7 +1,5 @@
 """Tests of the checkers for final state, recovery and termination."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

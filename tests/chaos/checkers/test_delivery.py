@@ -1,7 +1,5 @@
 """Tests of the checkers for retry budgets and delivery modes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

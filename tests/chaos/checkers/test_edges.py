@@ -1,7 +1,5 @@
 """The limits of the allowances whose histories need only the shared builders."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 from typing import Any

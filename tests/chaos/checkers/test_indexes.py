@@ -1,7 +1,5 @@
 """Tests of the checkers for the dead list and the job indexes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

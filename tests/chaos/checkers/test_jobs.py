@@ -1,7 +1,5 @@
 """Tests of the checkers for stored calendars and definitions."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of the checkers for attempt leases."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

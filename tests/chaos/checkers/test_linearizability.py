@@ -1,7 +1,5 @@
 """Tests of the linearizability search, including a comparison with brute force."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

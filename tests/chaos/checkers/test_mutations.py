@@ -1,7 +1,5 @@
 """Mutation tests: a real simulated history passes, and each corruption of it violates the expected guarantee."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 from functools import cache

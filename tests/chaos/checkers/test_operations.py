@@ -1,7 +1,5 @@
 """Tests of the checkers for cancel, pause, update, delete and redrive."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

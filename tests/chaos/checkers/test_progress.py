@@ -1,7 +1,5 @@
 """Tests of the checkers for progress, order and place. Each reason to wait is tested at the moment when it ends."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

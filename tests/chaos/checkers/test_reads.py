@@ -1,7 +1,5 @@
 """Tests of the checkers for linearizable reads, idempotency keys and invalid requests."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

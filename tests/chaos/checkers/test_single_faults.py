@@ -1,7 +1,5 @@
 """The checkers for single faults. Node n2 is starved of CPU from 10 s to 40 s."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the verdict over all checkers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from importlib import import_module
 from pathlib import Path

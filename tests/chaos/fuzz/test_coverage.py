@@ -3,8 +3,6 @@
 Both sides are derived: the features from the product's declarations, and their use from what the cluster accepted.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, get_args

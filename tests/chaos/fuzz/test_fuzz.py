@@ -1,7 +1,5 @@
 """The fuzzer passes on the product, fails on planted bugs, and replays every scenario that once failed."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from functools import partial
 from itertools import count

@@ -1,7 +1,5 @@
 """The limits of the fuzzer's allowances. Each case alters the record of one job, which ticks at 6 and 18 s."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The fuzzer finds each way of breaking the rules on overdue runs and on resumes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of reading and writing history files."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

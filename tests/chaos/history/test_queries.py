@@ -1,7 +1,5 @@
 """Tests of the shared history queries."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from chaos.history.queries import latest_state, runs_of

@@ -1,7 +1,5 @@
 """Tests of the tick oracle against known times and against Horae's schedules."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """The live workload's requests fit the HTTP API."""
 
-from __future__ import annotations
-
 from aiohttp.test_utils import TestServer
 
 from chaos.live.client import HttpScheduler

@@ -1,7 +1,5 @@
 """Cleanup of libfaketime's shared memory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from chaos.live.clock import delete_stale_faketime_files

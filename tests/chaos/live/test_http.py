@@ -1,7 +1,5 @@
 """The live client classifies failures as definite or indefinite."""
 
-from __future__ import annotations
-
 import pytest
 
 from chaos.live.http import NodeHttp, open_session

@@ -1,7 +1,5 @@
 """The scheduling and outcomes of nemeses, tested with a fake cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

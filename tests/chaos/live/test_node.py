@@ -1,7 +1,5 @@
 """The live node supervisor records exits and restarts the node unless it should stay down."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

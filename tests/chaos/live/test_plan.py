@@ -1,7 +1,5 @@
 """Live fault schedules, iptables rules and nemeses, tested without a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """The recording target writes each call before it responds, even if the caller disconnects."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

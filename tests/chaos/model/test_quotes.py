@@ -1,7 +1,5 @@
 """The model quotes the policies page, so that a reworded rule cannot leave its check behind unnoticed."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

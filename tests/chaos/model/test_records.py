@@ -1,7 +1,5 @@
 """Tests of the model's rules for ticks, their records, jitter, calendars and `max_runs`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import date
 from typing import Any

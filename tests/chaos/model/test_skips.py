@@ -1,7 +1,5 @@
 """Tests of the model's justifications of skipped and cancelled runs."""
 
-from __future__ import annotations
-
 from datetime import date
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of the model's rules for runs that must not start: overdue, missed, paused and overlapping ones."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The backlog that a chaos run waits for."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

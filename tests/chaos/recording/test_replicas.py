@@ -1,7 +1,5 @@
 """Reading, comparing and replaying the Raft logs of a live run."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Any

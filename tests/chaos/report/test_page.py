@@ -1,7 +1,5 @@
 """Tests of the HTML report: content, well-formedness, escaping and independence of external resources."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from html.parser import HTMLParser

@@ -3,8 +3,6 @@
 test_simulation.py covers leases and acknowledgements, and `make mutants` runs many more.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 The generated workloads have no such jobs, so that their seeds keep their traces. This test has its own checks.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from contextlib import AbstractContextManager, closing
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Divergence planted in simulated nodes: only a node that disagrees with a majority of the members stops."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace

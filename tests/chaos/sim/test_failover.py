@@ -1,7 +1,5 @@
 """Failover time and the member lease, in an otherwise healthy simulated cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each simulated fault is injected and has its intended effect."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from itertools import combinations

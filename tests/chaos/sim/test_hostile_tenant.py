@@ -1,7 +1,5 @@
 """The hostile-tenant workload passes in the simulator, and fails when the product keeps no slots free."""
 
-from __future__ import annotations
-
 import pytest
 
 from chaos.checkers.isolation import bystander_ticks

@@ -1,7 +1,5 @@
 """The mutants of `make mutants` apply to the current code, and ordinary seeds catch a removed fencing check."""
 
-from __future__ import annotations
-
 import builtins
 import dis
 import subprocess

@@ -1,7 +1,5 @@
 """Latency and bandwidth limits in the simulated network."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from statistics import mean

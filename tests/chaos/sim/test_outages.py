@@ -1,7 +1,5 @@
 """Ticks that fall into a loss of the majority while clients keep writing, in a simulated cluster."""
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 from dataclasses import replace
 from datetime import datetime

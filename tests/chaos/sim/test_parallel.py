@@ -1,7 +1,5 @@
 """Parallel campaigns give the same verdicts in the same order, and survive the death of a worker."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Shrinking reduces a failing fault schedule to the faults that it needs."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 import random

@@ -1,7 +1,5 @@
 """Whole simulations: seeds pass every checker, and fail when a safeguard is disabled."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

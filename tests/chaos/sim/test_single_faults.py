@@ -1,7 +1,5 @@
 """One fault in a simulated cluster: no tick is more than 15 s late, and the findings name the cause."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The virtual-time event loop: ordering, kills and pauses."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable, Coroutine

@@ -1,7 +1,5 @@
 """Stateless workers in an otherwise healthy simulated cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import replace

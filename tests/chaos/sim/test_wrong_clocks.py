@@ -3,8 +3,6 @@
 A jump must not skip a tick or move a run by more than two seconds, during the jump or after its correction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path

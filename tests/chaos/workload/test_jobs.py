@@ -1,7 +1,5 @@
 """Tests that generated job and calendar definitions are valid or invalid as intended."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from datetime import UTC, datetime

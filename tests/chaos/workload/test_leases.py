@@ -1,7 +1,5 @@
 """Tests of the lease workload's clients."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

@@ -4,8 +4,6 @@ Each scenario has its own application, and they run together. The short ones run
 the leader killed once all are under way. The long ones span both rounds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import select
 import signal

@@ -1,7 +1,5 @@
 """The Django app and examples/django, with a real node and real workers."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

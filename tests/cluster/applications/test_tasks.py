@@ -1,7 +1,5 @@
 """Workers on a real node: failures, stopping, limits, deploys and moves. test_deployment.py has the full sizes."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

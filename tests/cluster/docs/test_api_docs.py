@@ -1,7 +1,5 @@
 """Run the examples in docs/reference/api.md against a real node."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Run the example programs in the documentation against a real node."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sqlite3

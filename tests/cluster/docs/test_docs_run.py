@@ -1,7 +1,5 @@
 """Run the documentation's shell commands against a real node. ELSEWHERE lists the pages that other tests cover."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from itertools import product

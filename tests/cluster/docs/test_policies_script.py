@@ -1,7 +1,5 @@
 """Run docs/concepts/policies.sh, which exits with an error at the first unexpected result."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Generate the client of examples/typescript from a real node, compile it, and run it and the worker."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Jumps of all members' wall clocks, judged by the true time at which the target is called."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

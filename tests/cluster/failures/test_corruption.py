@@ -1,7 +1,5 @@
 """Damaged data directories on real nodes: the corruption runbook, and random damage."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random
@@ -43,7 +41,7 @@ async def get(api: Api, path: str, node: str) -> tuple[int, str]:
     """Return a node's status and body, or (0, "") while it is restarting."""
     try:
         return await api.text(path, node=node)
-    except (aiohttp.ClientError, OSError, TimeoutError):
+    except aiohttp.ClientError, OSError, TimeoutError:
         return 0, ""
 
 
@@ -197,7 +195,7 @@ async def test_random_damage_is_harmless_or_repaired(cluster: LocalCluster, api:
             cluster.check_alive()
             try:
                 status, body = await api.once("GET", "/v1/jobs?limit=500", node="n3")
-            except (aiohttp.ClientError, OSError, TimeoutError):
+            except aiohttp.ClientError, OSError, TimeoutError:
                 return None
             return body if status == 200 else None
 

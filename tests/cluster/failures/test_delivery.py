@@ -1,7 +1,5 @@
 """Delivery guarantees after kill -9, checked against the requests that a real HTTP target received."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """A full disk on the leader affects only that node, until space is freed, and loses no acknowledged write."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path

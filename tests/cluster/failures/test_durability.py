@@ -1,7 +1,5 @@
 """Acknowledged writes survive a crash or restart of all nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 
@@ -31,7 +29,7 @@ class Creators:
             self.unacknowledged.add(name)
             try:
                 status, body = await self._api.once("POST", "/v1/jobs", json=job_body(name))
-            except (aiohttp.ClientError, OSError, TimeoutError):
+            except aiohttp.ClientError, OSError, TimeoutError:
                 return
             if status == 201:
                 self.unacknowledged.discard(name)

@@ -1,7 +1,5 @@
 """A worker that cannot reach a target loses no ticks, is avoided and reported, and gets runs again when it recovers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

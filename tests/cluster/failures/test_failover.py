@@ -1,7 +1,5 @@
 """Killing the leader or a follower loses no tick, duplicates none, and delays none beyond the failover bound."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

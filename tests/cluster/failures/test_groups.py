@@ -1,7 +1,5 @@
 """A receiver sees the limits of concurrency groups kept while the leader is killed."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """One slow member of a real cluster under load, measured at the receiver. tests/chaos/sim has the in-process twins."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Live chaos finds no violation on correct nodes, and finds one when the lease check or syncing is disabled."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

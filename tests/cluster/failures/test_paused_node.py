@@ -1,7 +1,5 @@
 """A node paused for longer than its leases loses its runs, and its late results are rejected."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -1,7 +1,5 @@
 """Real nodes with a bug planted in the state machine, and a real node with a damaged index."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

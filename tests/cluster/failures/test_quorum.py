@@ -1,7 +1,5 @@
 """Loss of the quorum, and recovery from it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

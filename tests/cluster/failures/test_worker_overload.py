@@ -1,7 +1,5 @@
 """Recovery of real nodes after a thousand busy workers have lost their sessions at once."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

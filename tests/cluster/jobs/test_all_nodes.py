@@ -1,7 +1,5 @@
 """examples/all-nodes.yaml on three real members and a worker."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Asynchronous completion does not depend on the node that called the target."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

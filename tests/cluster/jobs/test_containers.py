@@ -1,7 +1,5 @@
 """Container targets on a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Timeouts and start deadlines are enforced after the node that held the run is killed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

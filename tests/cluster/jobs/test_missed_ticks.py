@@ -1,7 +1,5 @@
 """A tick that a cluster pause skips is reported, and the reported command runs it once. On a real node."""
 
-from __future__ import annotations
-
 import json
 import time
 from contextlib import AsyncExitStack

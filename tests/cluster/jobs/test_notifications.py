@@ -1,7 +1,5 @@
 """A pending notification survives the failure of the leader that was sending it."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import AsyncExitStack

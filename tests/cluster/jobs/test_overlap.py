@@ -1,7 +1,5 @@
 """Overlap policies hold when the leader, which holds about a third of the runs, is killed."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from itertools import pairwise

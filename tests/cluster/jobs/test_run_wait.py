@@ -1,7 +1,5 @@
 """`horae job run --wait` on a real cluster that loses a node."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

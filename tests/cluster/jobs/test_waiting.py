@@ -1,7 +1,5 @@
 """Runs wait for a machine, their jitter or a resume on three real members, and none of them is lost."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from datetime import datetime

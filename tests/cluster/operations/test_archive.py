@@ -1,7 +1,5 @@
 """The archive on five real members: a minority fails, and the cluster is restored from a scheduled backup in S3."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The backup runbook: scheduled backups to a real S3 server, and a restore from it."""
 
-from __future__ import annotations
-
 import shutil
 import tomllib
 from pathlib import Path

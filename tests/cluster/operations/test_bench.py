@@ -1,7 +1,5 @@
 """Smoke tests for `horae bench` on real nodes, with small parameters."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import closing

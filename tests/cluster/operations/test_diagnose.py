@@ -1,7 +1,5 @@
 """The diagnosis runbook and the sample Prometheus configuration, on real nodes with TLS and tokens."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The disk space runbook, and the remedies for a full database."""
 
-from __future__ import annotations
-
 from itertools import count
 from pathlib import Path
 

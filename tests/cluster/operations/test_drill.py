@@ -3,8 +3,6 @@
 The drill for recovering from one survivor is the test of docs/runbooks/recover.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import shutil

@@ -1,7 +1,5 @@
 """On SIGTERM, a node lets HTTP calls finish within --shutdown-timeout, releases its other runs, and exits."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The real grpcurl against a real node with TLS and tokens, and a gRPC job that calls that node."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

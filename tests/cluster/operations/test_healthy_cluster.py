@@ -1,7 +1,5 @@
 """Operations that stop no node. The tests share one cluster, and each leaves it healthy."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Follow the runbooks to grow a cluster from one node, lose a disk, move, and restore onto new machines."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Following a run log from another node while the executing node is killed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """Adding and removing members of a running cluster, as described in docs/runbooks/members.md."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncIterator

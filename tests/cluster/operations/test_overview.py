@@ -1,7 +1,5 @@
 """The overview's time series on real nodes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

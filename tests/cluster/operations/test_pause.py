@@ -1,7 +1,5 @@
 """The pause runbook, on real nodes."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

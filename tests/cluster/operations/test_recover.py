@@ -1,7 +1,5 @@
 """The recovery runbook as a drill: under load, two of three nodes are destroyed, and no job or tick is lost."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import time

@@ -1,7 +1,5 @@
 """The restart runbook, on real nodes with default settings."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -4,8 +4,6 @@ Load runs throughout. Each build must read what the other wrote: the database, t
 files, run logs and the state of running commands.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """The upgrade runbook, on real nodes and between two builds with different cluster versions."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The upgrade from the previous release's real code: all members stop under load, and start on this build."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import re

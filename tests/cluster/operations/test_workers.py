@@ -1,7 +1,5 @@
 """A real `horae worker` process joins, runs commands and callbacks, survives failures, and is locked out again."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

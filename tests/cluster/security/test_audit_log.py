@@ -1,7 +1,5 @@
 """The audit log and its streams on three real nodes with tokens, during a flood of rejected creates."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

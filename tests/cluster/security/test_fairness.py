@@ -1,7 +1,5 @@
 """Teams with unplaceable or hanging runs do not delay other teams."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

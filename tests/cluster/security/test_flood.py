@@ -1,7 +1,5 @@
 """Under a flood of creates, the cluster throttles clients and keeps its sessions, leader and ticks."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time
@@ -96,7 +94,7 @@ async def create_until(
             async with session.post(url, json=body) as response:
                 results.statuses[response.status] += 1
                 created = await response.json(content_type=None)
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             results.failed += 1
             continue
         if response.status == 201:

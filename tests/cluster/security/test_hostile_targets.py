@@ -1,7 +1,5 @@
 """A misbehaving target fails only its own run. An uncaught exception would stop the node."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

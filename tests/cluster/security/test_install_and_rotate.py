@@ -1,7 +1,5 @@
 """Follow the install and key rotation runbooks on one cluster, while a job that uses a secret runs every second."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

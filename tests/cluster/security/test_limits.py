@@ -1,7 +1,5 @@
 """One team's hostile requests expire no session and do not affect another team's requests or ticks."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

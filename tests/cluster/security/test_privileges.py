@@ -1,7 +1,5 @@
 """Privilege escalation on real nodes: a member that requires tokens, and a loopback learner with `--auth none`."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncIterator

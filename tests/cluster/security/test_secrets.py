@@ -1,7 +1,5 @@
 """A secret reaches its targets and appears in no file or response of the node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path

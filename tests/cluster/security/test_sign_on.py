@@ -1,7 +1,5 @@
 """`horae login` on three real nodes, through a failover and an outage of the provider."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

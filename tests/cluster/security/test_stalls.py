@@ -1,7 +1,5 @@
 """Busy loops planted in real nodes cost only the team whose input triggers them."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

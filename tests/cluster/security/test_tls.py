@@ -1,7 +1,5 @@
 """TLS for the API and for Raft on a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """A worker token of team a attacks the worker and the `all_nodes` jobs of team v, on three nodes with tokens."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Tests for starting and stopping helper processes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Masking of secret values in attempt details and output."""
 
-from __future__ import annotations
-
 import asyncio
 import html
 import json

@@ -1,7 +1,5 @@
 """Run values in targets: syntax, places, escaping, and their independence of secrets."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from typing import Any

@@ -1,7 +1,5 @@
 """A failure is attributed to the sandbox only on evidence. tests/packaging/test_systemd.py uses a real systemd."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Parsing, validation and expansion of secret references."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import parse_qs, unquote, urlsplit
 

@@ -1,7 +1,5 @@
 """The pool grows for blocked calls, and its threads end afterwards."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

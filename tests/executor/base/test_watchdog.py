@@ -1,7 +1,5 @@
 """The watchdog, with its real timer and real busy loops."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import importlib

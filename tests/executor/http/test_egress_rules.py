@@ -1,7 +1,5 @@
 """A node's configurable egress rules."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

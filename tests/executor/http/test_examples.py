@@ -1,7 +1,5 @@
 """The HTTP examples, applied with the CLI and run by a node."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

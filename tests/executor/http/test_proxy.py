@@ -1,7 +1,5 @@
 """The outbound proxy, against real tinyproxy."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

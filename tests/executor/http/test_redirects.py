@@ -1,7 +1,5 @@
 """Redirects are followed only on request, by browser rules, and never carry credentials to another host."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator

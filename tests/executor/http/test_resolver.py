@@ -1,7 +1,5 @@
 """Name servers that hang or fail."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

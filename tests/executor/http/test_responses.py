@@ -1,7 +1,5 @@
 """The parts of a response that decide an outcome besides its status: `success_text` and Retry-After."""
 
-from __future__ import annotations
-
 import asyncio
 from email.utils import formatdate
 from typing import Any

@@ -1,7 +1,5 @@
 """A receiver gets the URL that the job wrote, and decodes each secret and run value to the original."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import html

@@ -1,7 +1,5 @@
 """Standard Webhooks signatures."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import re

@@ -1,7 +1,5 @@
 """Custom certificate authorities and client certificates, against real nginx."""
 
-from __future__ import annotations
-
 import gc
 import ssl
 from collections.abc import Iterator

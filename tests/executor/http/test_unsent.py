@@ -1,7 +1,5 @@
 """An outcome is unsent only if the target certainly received nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

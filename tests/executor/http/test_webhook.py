@@ -1,7 +1,5 @@
 """Webhook delivery: results, timeouts and egress rules."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

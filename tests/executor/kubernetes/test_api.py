@@ -1,7 +1,5 @@
 """The connection follows the kubeconfig's TLS and proxy settings. tests/kubernetes uses a real API server."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from contextlib import nullcontext

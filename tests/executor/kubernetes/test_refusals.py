@@ -1,7 +1,5 @@
 """Answers to the creation of a Job that a real API server rarely gives. tests/kubernetes has the common ones."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

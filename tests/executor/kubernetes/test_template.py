@@ -1,7 +1,5 @@
 """Validation of Job templates and the manifest made from them. tests/kubernetes/ runs them on a real cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

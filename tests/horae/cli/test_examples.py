@@ -1,7 +1,5 @@
 """Check that the example commands in help texts and documentation parse."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Attacks on an admin's CLI through the names and output of a team's jobs."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

@@ -1,7 +1,5 @@
 """Tests for the root command: help, lazy loading and usage errors."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

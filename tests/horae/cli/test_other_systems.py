@@ -1,7 +1,5 @@
 """The CLI on macOS and Windows, imitated by removing what their Python lacks."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

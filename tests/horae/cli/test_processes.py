@@ -1,7 +1,5 @@
 """End-to-end tests of `horae dev` and `horae demo` with real processes."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

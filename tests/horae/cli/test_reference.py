@@ -1,7 +1,5 @@
 """Check that the generated pages docs/reference/cli.md and docs/reference/config.md are up to date."""
 
-from __future__ import annotations
-
 import os
 
 import click

@@ -1,7 +1,5 @@
 """With a team's token, commands default to that team."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

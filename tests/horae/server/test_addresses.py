@@ -1,7 +1,5 @@
 """Listen addresses, advertised addresses and the public URL."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

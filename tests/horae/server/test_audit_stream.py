@@ -1,7 +1,5 @@
 """The audit stream, from a real state to real files and pipes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

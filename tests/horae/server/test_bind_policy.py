@@ -1,7 +1,5 @@
 """Tests for listener and egress safety checks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

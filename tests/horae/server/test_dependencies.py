@@ -1,7 +1,5 @@
 """The services in "What a node waits on" (node/DESIGN.md), when they respond byte by byte or fail."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

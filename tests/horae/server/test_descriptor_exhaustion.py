@@ -1,7 +1,5 @@
 """A node that runs out of file descriptors neither spins nor exits, and later accepts connections again."""
 
-from __future__ import annotations
-
 import resource
 import socket
 import time

@@ -1,7 +1,5 @@
 """Horae as process 1 of a container."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

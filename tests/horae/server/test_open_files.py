@@ -1,7 +1,5 @@
 """A node raises its limit on open files, and runs only as many HTTP calls as that limit allows."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

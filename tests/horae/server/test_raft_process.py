@@ -1,7 +1,5 @@
 """Tests for starting the Raft process."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

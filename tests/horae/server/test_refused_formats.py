@@ -1,7 +1,5 @@
 """A node and the offline commands refuse data that they cannot open, say why, and write nothing."""
 
-from __future__ import annotations
-
 import subprocess
 from contextlib import closing
 

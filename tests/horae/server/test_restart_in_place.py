@@ -1,7 +1,5 @@
 """A node that replaces its own process while its other threads still run."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

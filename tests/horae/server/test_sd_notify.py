@@ -1,7 +1,5 @@
 """Tests for sd_notify notifications."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Tests for the start-up, shutdown and restart of a node process."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -1,7 +1,5 @@
 """Tests for token authentication on a node process."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

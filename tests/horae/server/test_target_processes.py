@@ -1,7 +1,5 @@
 """Tests for command and container targets on a full node."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator

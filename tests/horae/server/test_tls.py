@@ -1,7 +1,5 @@
 """Tests for loading, verifying and reloading certificates."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import socket

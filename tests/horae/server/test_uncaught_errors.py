@@ -1,7 +1,5 @@
 """Uncaught errors that do and do not stop a node."""
 
-from __future__ import annotations
-
 import asyncio
 import select
 import socket

@@ -1,7 +1,5 @@
 """Request bodies that are not JSON, too large, too deeply nested, too slow or have duplicate keys."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import io

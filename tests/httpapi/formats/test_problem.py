@@ -1,7 +1,5 @@
 """Error responses: status, field paths and the problem document format."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

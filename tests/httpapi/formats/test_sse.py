@@ -1,7 +1,5 @@
 """Encoding log output as server-sent events and decoding it, for any bytes and chunk boundaries."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Suggestions for misspelt fields, values and paths."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Parsing and formatting of times and request bodies, without a server."""
 
-from __future__ import annotations
-
 import datetime
 from typing import Any
 

@@ -3,8 +3,6 @@
 The measure is this thread's CPU time, because a regular expression is a single call. Only a ratio can fail a test.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import time

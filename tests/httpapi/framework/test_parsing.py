@@ -1,7 +1,5 @@
 """Reading an incomplete request body."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any

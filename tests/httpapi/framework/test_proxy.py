@@ -1,7 +1,5 @@
 """The API behind a reverse proxy: the path prefix, the origin check and the client's address."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator
 from ipaddress import ip_network

@@ -1,7 +1,5 @@
 """The parts of the cluster status that each kind of caller sees."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Route registration denies access by default."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

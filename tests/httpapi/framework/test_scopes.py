@@ -1,7 +1,5 @@
 """Team isolation on every registered route: team blue's token must not see or change anything of team red."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

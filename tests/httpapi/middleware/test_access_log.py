@@ -1,7 +1,5 @@
 """The structured access log, which is off by default."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

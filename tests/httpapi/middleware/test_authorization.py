@@ -1,7 +1,5 @@
 """Authentication, roles and team isolation."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Any exception in a handler becomes a problem document and never stops the node."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

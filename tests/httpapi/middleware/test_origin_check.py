@@ -1,7 +1,5 @@
 """Protection against DNS rebinding and cross-origin writes from web pages."""
 
-from __future__ import annotations
-
 import pytest
 from aiohttp.test_utils import TestClient
 

@@ -1,7 +1,5 @@
 """The per-client token bucket that limits the request rate."""
 
-from __future__ import annotations
-
 import pytest
 
 from httpapi.middleware import rate_limit

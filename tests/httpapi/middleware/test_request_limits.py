@@ -1,7 +1,5 @@
 """Work per request is bounded, and tenants share a node's time and connections."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import gzip

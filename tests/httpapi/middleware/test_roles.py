@@ -1,7 +1,5 @@
 """The roles that routes require."""
 
-from __future__ import annotations
-
 from httpapi.framework.routing import endpoint_of
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.route_roles import ROUTE_ROLES

@@ -1,7 +1,5 @@
 """Every JSON, YAML, TOML, SQL and Python example in the documentation is valid."""
 
-from __future__ import annotations
-
 import ast
 import json
 import re

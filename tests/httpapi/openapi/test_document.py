@@ -1,7 +1,5 @@
 """The OpenAPI document. The `api` fixture also checks every response of every test against it."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

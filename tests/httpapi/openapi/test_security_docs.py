@@ -1,7 +1,5 @@
 """The tests that docs/concepts/threat-model.md cites exist."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.paths import ROOT

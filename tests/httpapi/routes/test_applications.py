@@ -1,7 +1,5 @@
 """The endpoints of applications, over real connections."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The audit log: GET /v1/audit."""
 
-from __future__ import annotations
-
 import pytest
 from aiohttp.test_utils import TestClient
 

@@ -1,7 +1,5 @@
 """The backfill endpoints."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

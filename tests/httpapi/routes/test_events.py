@@ -1,7 +1,5 @@
 """GET /v1/events, which streams run state changes as server-sent events."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The concurrency group endpoints."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

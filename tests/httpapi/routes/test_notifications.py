@@ -1,7 +1,5 @@
 """Apprise URLs are write-only, and test notifications are validated and rate limited."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

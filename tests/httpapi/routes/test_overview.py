@@ -1,7 +1,5 @@
 """GET /v1/overview and GET /v1/forecast."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """For every paged list, pages of any size concatenate to the whole list, with no repeat and no gap."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from itertools import product
 from typing import Any, NamedTuple

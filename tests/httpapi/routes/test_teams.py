@@ -1,7 +1,5 @@
 """The team endpoints: versioned settings and the job limit."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

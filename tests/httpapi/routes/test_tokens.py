@@ -1,7 +1,5 @@
 """The API token endpoints."""
 
-from __future__ import annotations
-
 from aiohttp.test_utils import TestClient
 
 from tests.support.httpapi.problems import assert_field_error

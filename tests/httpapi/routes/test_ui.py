@@ -1,7 +1,5 @@
 """Serving the dashboard and its assets. Its behaviour is tested in tests/browser."""
 
-from __future__ import annotations
-
 import html.parser
 import re
 

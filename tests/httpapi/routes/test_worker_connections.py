@@ -1,7 +1,5 @@
 """The WebSocket of a worker, on the real HTTP server."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

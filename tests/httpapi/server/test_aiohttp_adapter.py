@@ -1,7 +1,5 @@
 """The adapter notices changes in aiohttp, and no other module uses aiohttp's internals."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import re

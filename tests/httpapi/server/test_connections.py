@@ -1,7 +1,5 @@
 """A client's connections cost bounded memory and do not delay other clients' connections."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import socket

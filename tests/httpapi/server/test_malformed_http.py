@@ -1,7 +1,5 @@
 """Malformed HTTP on a real socket gets a problem document and one short log line without a traceback."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """The file of --sso-config, and the roles and names that claims get."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Sign-in, sessions and JWT bearer tokens, against npm's oidc-provider."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hmac

@@ -1,7 +1,5 @@
 """Alerts from a failing run to the receiver, on an in-process node with the real API and CLI."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable

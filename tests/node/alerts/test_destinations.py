@@ -1,7 +1,5 @@
 """The allow-list of services and parameters, and masking."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.alerts.destinations import masked, service_of, unmasked

@@ -1,7 +1,5 @@
 """The real Apprise plugins against real servers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """Backups share incremental copies of the history files, and a restore brings them back."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """The choice of files to merge."""
 
-from __future__ import annotations
-
 from node.archive.compaction import FILE_RUNS_MAX, merges
 from statemachine.model.history_files import DAY_MS, HistoryFile
 from tests.support.statemachine.history import a_file

@@ -1,7 +1,5 @@
 """The archive's folder is listed while another thread deletes files."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The archive on three nodes that share one state, keep their own files and talk over HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import AsyncIterator

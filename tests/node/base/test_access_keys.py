@@ -1,7 +1,5 @@
 """API, bootstrap and completion tokens."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.base.access_keys import (

@@ -1,7 +1,5 @@
 """The duration syntax."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

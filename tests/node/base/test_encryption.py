@@ -1,7 +1,5 @@
 """Encryption of secret values."""
 
-from __future__ import annotations
-
 import os
 
 import msgspec

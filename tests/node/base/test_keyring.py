@@ -1,7 +1,5 @@
 """The cluster secret file and its reloading."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The S3 client on a real server, and the in-memory fake that must behave like it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

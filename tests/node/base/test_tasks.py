@@ -1,7 +1,5 @@
 """The sleep that makes polling loops wake together."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

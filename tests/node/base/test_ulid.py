@@ -1,7 +1,5 @@
 """ULID encoding and ordering."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

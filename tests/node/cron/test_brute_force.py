@@ -1,7 +1,5 @@
 """Ticks around clock changes match a brute-force scan of every minute."""
 
-from __future__ import annotations
-
 import random
 from zoneinfo import ZoneInfo
 

@@ -1,7 +1,5 @@
 """Gaps and folds: wildcard and fixed-time expressions, the dst_gap and dst_fold policies, and previews."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.cron.schedule import ClockChange, Schedule, ScheduleSpec, compile_schedule, instant_text, parse_run_at

@@ -3,8 +3,6 @@
 Each bound is about three times the count measured with cold caches, so only a change of algorithm exceeds it.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from node.cron.schedule import ScheduleSpec, compile_schedule, parse_run_at

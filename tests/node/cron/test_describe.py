@@ -1,7 +1,5 @@
 """Human-readable schedule descriptions."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.cron.schedule import ScheduleSpec, compile_schedule

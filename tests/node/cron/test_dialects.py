@@ -4,8 +4,6 @@ The generator chooses what a schedule means, and then writes it in a dialect by 
 shares no code with the parser.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from calendar import monthrange

@@ -1,7 +1,5 @@
 """Differential tests against croniter (naive time) and cronsim (zones with simple DST rules)."""
 
-from __future__ import annotations
-
 import random
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo

@@ -1,7 +1,5 @@
 """The examples and limits in docs/reference/schedules.md match the code."""
 
-from __future__ import annotations
-
 import json
 import re
 

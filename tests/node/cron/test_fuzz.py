@@ -1,7 +1,5 @@
 """Fuzz tests: any input either compiles or raises InvalidSchedule with a valid suggestion."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Expression grammar: field values, errors and suggestions."""
 
-from __future__ import annotations
-
 import random
 import re
 import shutil

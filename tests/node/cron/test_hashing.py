@@ -1,7 +1,5 @@
 """`H` values and jitter derived from the job ID."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

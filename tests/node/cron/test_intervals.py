@@ -1,7 +1,5 @@
 """Anchored intervals, by example and against the chaos suite's oracle, which steps through `zoneinfo` day by day."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The Schedule API: tick order, unions, `@every`, counting, bounds and caches."""
 
-from __future__ import annotations
-
 import random
 from calendar import isleap
 from datetime import date

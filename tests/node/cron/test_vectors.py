@@ -1,7 +1,5 @@
 """Test vectors: bug reports against other cron implementations, and cases confirmed by two implementations."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Zone segments compared with zoneinfo, TZif parsing and tzdata pinning."""
 
-from __future__ import annotations
-
 import zoneinfo
 from datetime import UTC, datetime
 

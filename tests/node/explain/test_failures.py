@@ -1,7 +1,5 @@
 """Explanations of attempts that fail in the real executors."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

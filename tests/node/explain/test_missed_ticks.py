@@ -1,7 +1,5 @@
 """Missed ticks are reported with the commands that run them, until something has. Three nodes, in virtual time."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Explanations during and after the outage of a destination, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

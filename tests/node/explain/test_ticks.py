@@ -1,7 +1,5 @@
 """Explanations of ticks that real schedulers and workers skipped, delayed or never reached, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The gateway against workers that break the protocol."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """A worker token of team a against the worker and the runs of team v."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The errors that a request can fail with."""
 
-from __future__ import annotations
-
 from node.interface.errors import Conflict, FieldError, NotFound
 
 

@@ -1,7 +1,5 @@
 """Per-tenant shares of in-memory limits."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import ExitStack, suppress
 

@@ -1,7 +1,5 @@
 """The coordinator: session expiry, suspicion and bucket assignment."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """Digests: an outage of many jobs gives a few messages for each team and destination."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

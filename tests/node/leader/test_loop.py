@@ -1,7 +1,5 @@
 """The leader loop, on the real state machine."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 

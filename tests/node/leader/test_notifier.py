@@ -1,7 +1,5 @@
 """The notifier: at-least-once delivery, signing, secrets and concurrency limits."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hmac

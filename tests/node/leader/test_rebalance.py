@@ -1,7 +1,5 @@
 """Bucket rebalancing is balanced, minimal and guarded by epochs."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Rotation of the encryption key within one node: re-encryption, and nodes whose file is out of date."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The repair scan, on fake tables and on the real state machine."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The retention scan and its loop."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """The check of next ticks, on three in-memory nodes in virtual time."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing

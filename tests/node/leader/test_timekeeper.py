@@ -1,7 +1,5 @@
 """The cluster's time on three members that exchange clock readings and share a real state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

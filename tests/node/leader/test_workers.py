@@ -1,7 +1,5 @@
 """The leader's handling of stateless workers, against the real state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The time ranges that calendars exclude."""
 
-from __future__ import annotations
-
 import datetime
 
 from node.policy.excluded_days import ExcludedDays

@@ -1,7 +1,5 @@
 """Misfire policies: every tick has exactly one run or is in exactly one recorded skip."""
 
-from __future__ import annotations
-
 import datetime
 from functools import partial
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """A correct next tick is left alone. tests/node/leader/test_tick_check.py covers the corrections."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

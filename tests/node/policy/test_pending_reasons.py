@@ -1,7 +1,5 @@
 """The reasons shown for runs that cannot start yet."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

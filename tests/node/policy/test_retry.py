@@ -1,7 +1,5 @@
 """Retry backoff."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

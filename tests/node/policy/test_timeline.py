@@ -1,7 +1,5 @@
 """A timeline has each tick once, and its ticks fall due in order."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

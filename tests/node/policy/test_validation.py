@@ -1,7 +1,5 @@
 """Validation of job requests and their conversion to stored jobs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

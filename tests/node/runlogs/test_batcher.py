@@ -1,7 +1,5 @@
 """Batching of small logs: order, batch size and memory limit."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path

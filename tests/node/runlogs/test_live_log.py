@@ -1,7 +1,5 @@
 """Live logs: truncation, flushing to disk and following."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """Local run log storage: lookup, deletion, retention and eviction."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """At-least-once upload of run logs despite store failures, crashes and eviction."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

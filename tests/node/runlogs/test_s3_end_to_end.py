@@ -1,7 +1,5 @@
 """End-to-end upload of a node's run logs to a real S3 server."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

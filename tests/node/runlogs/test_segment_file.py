@@ -1,7 +1,5 @@
 """A single segment file: torn writes, corruption, full disks and compaction."""
 
-from __future__ import annotations
-
 import errno
 import resource
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A node's set of segments: lookup, rotation and index caching."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

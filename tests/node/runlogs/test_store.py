@@ -1,7 +1,5 @@
 """RunLogs: capture, storage, crash recovery and deletion."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import random

@@ -1,7 +1,5 @@
 """The stored run log format and its truncation marker."""
 
-from __future__ import annotations
-
 import gzip
 
 import pytest

@@ -1,7 +1,5 @@
 """Running attempts: slots, ordering, fencing, stopping and killing."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Fair ordering of attempts that wait for a slot."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Output is buffered only while it is short."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.runner.buffered_log import BUFFER_BYTES_MAX, BufferedLog

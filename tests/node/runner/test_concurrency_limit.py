@@ -1,7 +1,5 @@
 """The adaptive limit, with several nodes that call one simulated server."""
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Orphan reaping and executor health."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A run's fate depends only on its own attempts. Whole nodes run in virtual time, with the default backoff."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The reporter: retries, in-flight limits and fairness."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from functools import partial

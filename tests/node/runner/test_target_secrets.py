@@ -1,7 +1,5 @@
 """Secrets in targets: resolved when an attempt starts and masked in its results."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

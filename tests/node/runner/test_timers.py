@@ -1,7 +1,5 @@
 """The release timers: every claim starts once and on time, despite lost, duplicated or late events."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tracing of attempts: exported spans, trace propagation and collector outages."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import subprocess

@@ -1,7 +1,5 @@
 """Whole nodes, in virtual time, against a destination that is down, sheds load or is partly broken."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing

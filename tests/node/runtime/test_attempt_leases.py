@@ -1,7 +1,5 @@
 """Long attempts through restarts, quorum loss and drains, on whole nodes in virtual time with default settings."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Iterator, Mapping

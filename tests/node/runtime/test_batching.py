@@ -1,7 +1,5 @@
 """A busy node batches the commands that can wait, and no run starts late because of it."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A node that is overbooked returns the claims for which it has no slot."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

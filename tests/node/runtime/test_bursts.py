@@ -1,7 +1,5 @@
 """Results are held back during a burst, and requests are prepared before they are due."""
 
-from __future__ import annotations
-
 import weakref
 from collections import Counter
 from collections.abc import Iterator

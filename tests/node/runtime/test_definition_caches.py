@@ -1,7 +1,5 @@
 """Large job definitions must not accumulate in a node's memory."""
 
-from __future__ import annotations
-
 import operator
 import tracemalloc
 
@@ -80,7 +78,7 @@ async def test_a_few_jobs_too_many_do_not_empty_the_caches(idle: LiveNode, monke
             lambda claim: plans.plan(view, claim.job_id, 1),
         ):
             first, second = list(map(load, claims)), list(map(load, claims))
-            assert list(map(operator.is_, first, second)) == [True, True, True, False]
+            assert list(map(operator.is_, first, second, strict=True)) == [True, True, True, False]
         for _ in range(PLANS_TURNOVER * 3):
             plans.plan(view, job_ids[3], 1)
         assert plans.plan(view, job_ids[3], 1) is plans.plan(view, job_ids[3], 1)

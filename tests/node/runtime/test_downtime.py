@@ -1,7 +1,5 @@
 """The ticks that fall due while all members are stopped for a conversion run afterwards, whatever their grace."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """Concurrency groups on whole nodes in virtual time, checked against the calls that the target saw."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Locks on whole nodes in virtual time, judged by a receiver that the real HTTP executor calls."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """Bursts that take a slow log longer to fire than the ordinary look-ahead and the grace period, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

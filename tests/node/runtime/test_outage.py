@@ -1,7 +1,5 @@
 """Ticks that fall into a short outage of all nodes, after which each node first has to learn the time."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from datetime import datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Whole nodes that are offered more runs than they can do, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Overlap and misfire policies on whole nodes, through any sequence of pauses, resumes and crashes."""
 
-from __future__ import annotations
-
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Error isolation on whole nodes in virtual time: a bug that one job triggers does not affect other jobs."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """Delivery guarantees and `max_runs` on whole nodes in virtual time, checked against the calls that the target saw."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing

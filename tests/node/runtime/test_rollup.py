@@ -1,7 +1,5 @@
 """Stats rollup and post-run actions on a running node."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """End-to-end behaviour of one in-process node."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 

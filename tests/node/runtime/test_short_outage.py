@@ -1,7 +1,5 @@
 """A short outage releases a job's ticks together, and `queue_all` runs them in order."""
 
-from __future__ import annotations
-
 from asyncio import sleep
 from pathlib import Path
 from unittest.mock import patch

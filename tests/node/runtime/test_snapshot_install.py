@@ -1,7 +1,5 @@
 """A node rebuilds its in-memory state after a snapshot install, which delivers no events."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace

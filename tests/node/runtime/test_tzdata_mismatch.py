@@ -1,7 +1,5 @@
 """The warning about nodes with different tzdata versions."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """The steps that create the runs of a backfill."""
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """The order and the limit of the queue of due ticks."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.scheduling.due_queue import SCAN_ROWS_MAX, DueQueue, TickQueue

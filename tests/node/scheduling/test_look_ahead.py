@@ -1,7 +1,5 @@
 """The times at which bursts are opened."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

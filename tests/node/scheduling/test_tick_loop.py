@@ -1,7 +1,5 @@
 """The tick loop: the result of a proposal determines how soon it is repeated."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

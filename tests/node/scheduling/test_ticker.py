@@ -1,7 +1,5 @@
 """The ticker: every tick becomes one run or part of one skip, despite lost, late or rejected proposals."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -1,7 +1,5 @@
 """The audit log service."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

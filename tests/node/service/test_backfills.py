@@ -1,7 +1,5 @@
 """The backfill service."""
 
-from __future__ import annotations
-
 import datetime
 
 import pytest

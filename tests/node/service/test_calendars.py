@@ -1,7 +1,5 @@
 """Exclusion calendars: parsing, time zones and their effect on jobs."""
 
-from __future__ import annotations
-
 import datetime
 import zoneinfo
 

@@ -1,7 +1,5 @@
 """Asynchronous targets, which respond with 202 and report the result later."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

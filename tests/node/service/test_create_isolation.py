@@ -1,7 +1,5 @@
 """A job that the cluster rejects does not fail the other jobs that share its write."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """An edit changes how waiting work runs, never whether it runs. The receiver is the judge."""
 
-from __future__ import annotations
-
 from asyncio import gather, sleep
 from functools import partial
 from pathlib import Path

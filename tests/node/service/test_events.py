@@ -1,7 +1,5 @@
 """The run event stream: ordered and complete, with explicit gaps."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """Request digests stay the same when a release adds an optional field."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """An edit drops no tick that is due while its jitter holds it."""
 
-from __future__ import annotations
-
 from asyncio import sleep
 from itertools import count, product
 from pathlib import Path

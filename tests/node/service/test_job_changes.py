@@ -1,7 +1,5 @@
 """Updating, pausing, resuming and deleting jobs."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 from typing import Any

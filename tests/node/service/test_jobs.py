@@ -1,7 +1,5 @@
 """Creating, reading and deleting jobs."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The run log service."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """Targets that refuse a retry, on a real node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The load forecast."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from datetime import UTC, datetime

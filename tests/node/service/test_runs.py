@@ -1,7 +1,5 @@
 """Listing and redriving runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.interface.errors import Malformed, NotFound

@@ -1,7 +1,5 @@
 """The secret service."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path

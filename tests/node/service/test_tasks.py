@@ -1,7 +1,5 @@
 """Workers that poll for tasks, on a cluster in virtual time."""
 
-from __future__ import annotations
-
 from asyncio import create_task, gather, sleep
 from collections.abc import Awaitable, Callable
 from itertools import count

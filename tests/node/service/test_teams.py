@@ -1,7 +1,5 @@
 """Team settings and usage in the service."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.interface.errors import Conflict, NotFound, PreconditionFailed

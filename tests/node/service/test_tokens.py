@@ -1,7 +1,5 @@
 """The token service."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Clock skew measurement and correction."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.session.clock_skew import (

@@ -1,7 +1,5 @@
 """Heartbeats of members, in the in-memory cluster on virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The policy for lagging members, in the in-memory cluster. tests/chaos/sim has slow disks, processes and links."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The session keeper: renewal, fencing and lapse."""
 
-from __future__ import annotations
-
 import heapq
 from dataclasses import dataclass, field
 

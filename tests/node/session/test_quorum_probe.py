@@ -1,7 +1,5 @@
 """The quorum probe and the staleness bound of local reads."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """`--hold-cluster-version` on three in-memory members, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

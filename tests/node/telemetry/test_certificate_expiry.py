@@ -1,7 +1,5 @@
 """Certificate expiry metrics and warnings."""
 
-from __future__ import annotations
-
 import logging
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Text and JSON log output."""
 
-from __future__ import annotations
-
 import ast
 import json
 import logging

@@ -1,7 +1,5 @@
 """Logging never waits for its reader."""
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

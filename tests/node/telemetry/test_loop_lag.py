@@ -1,7 +1,5 @@
 """Event loop lag measurement."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

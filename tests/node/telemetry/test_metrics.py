@@ -1,7 +1,5 @@
 """The histogram of start delays."""
 
-from __future__ import annotations
-
 from prometheus_client import CollectorRegistry, Histogram, generate_latest
 
 from node.telemetry.metrics import START_DELAY_BUCKETS_S, AttemptMetrics

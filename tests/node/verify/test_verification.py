@@ -1,7 +1,5 @@
 """Verification of three in-memory nodes, through the HTTP API. Faults are planted in their real state."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import urlsafe_b64decode
 from collections import Counter

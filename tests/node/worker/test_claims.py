@@ -1,7 +1,5 @@
 """A worker's copy of its claims."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.base.worker_protocol import Assigned, Update

@@ -1,7 +1,5 @@
 """Failover of a worker between three members, on virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Coroutine, Iterator

@@ -1,7 +1,5 @@
 """A stateless worker against a real gateway. The chaos suite covers failures of members and of the network."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

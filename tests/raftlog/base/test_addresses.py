@@ -1,7 +1,5 @@
 """Peer address parsing and background name resolution."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 from collections.abc import Iterator

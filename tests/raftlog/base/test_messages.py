@@ -1,7 +1,5 @@
 """The wire format of peer messages. The tests of each feature cover its malformed messages."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Frame parsing, size limits and safe decoding."""
 
-from __future__ import annotations
-
 import pickle
 from typing import Any
 

@@ -3,8 +3,6 @@
 A full disk affects only its own node, only while it is full, and loses no acknowledged data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Iterator

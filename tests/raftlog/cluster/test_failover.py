@@ -1,7 +1,5 @@
 """Three Raft processes under load, killed and paused. No acknowledged write is lost or duplicated."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Attacks on running Raft processes. They must keep working and log neither tracebacks nor secrets."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator
@@ -61,7 +59,7 @@ class Attacker:
             async with asyncio.timeout(10):
                 while await self.reader.read(65536):
                     continue
-        except (ConnectionResetError, BrokenPipeError):
+        except ConnectionResetError, BrokenPipeError:
             pass
         self.writer.close()
         return True

@@ -1,7 +1,5 @@
 """SIGKILL of a node with real fsyncs: acknowledged writes survive and no tick is partly applied."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

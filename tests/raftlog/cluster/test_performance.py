@@ -3,8 +3,6 @@
 The limits are generous, because everything except CPU time depends on the disk and on other load.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import statistics

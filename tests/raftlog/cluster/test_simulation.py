@@ -1,7 +1,5 @@
 """Seeded simulations of real nodes under faults. See tests/support/raftlog/simulator.py for the checks."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

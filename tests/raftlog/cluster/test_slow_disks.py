@@ -1,7 +1,5 @@
 """Slow and stuck disks, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Snapshot transfer between real Raft processes under load."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

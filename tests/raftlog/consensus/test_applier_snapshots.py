@@ -1,7 +1,5 @@
 """The snapshot contract of `Applier`, checked against the real state machine and the test applier."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Protocol, cast

@@ -1,7 +1,5 @@
 """PySyncObj defects that affect availability, performance or robustness. DESIGN.md defines each one."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from typing import Any

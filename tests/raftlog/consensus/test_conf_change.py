@@ -1,7 +1,5 @@
 """Membership changes: one at a time, effective on append and reverted on truncation."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Leader election: pre-vote, leader stickiness and one-way network failures."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from typing import Any

@@ -1,7 +1,5 @@
 """A node that lost its disk and returns under the same ID ("wiped-disk vote" in DESIGN.md)."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Learners, which replicate the log and propose but never count toward a quorum."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A leader finds where a follower's log diverges in one round trip ("slow log backtracking" in DESIGN.md)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

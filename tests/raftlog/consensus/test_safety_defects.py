@@ -3,8 +3,6 @@
 A test that takes `guard` runs a second time with the guard removed, and its scenario must then fail.
 """
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """PySyncObj defects in snapshots and compaction. DESIGN.md defines each one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Interrupting and resuming snapshot transfers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

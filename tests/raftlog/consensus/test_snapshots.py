@@ -1,7 +1,5 @@
 """Snapshot transfer to followers that need compacted entries."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

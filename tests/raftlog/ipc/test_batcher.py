@@ -1,7 +1,5 @@
 """Group commit: commands are sent once, in order and within the limits."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """LogClient against a scripted fake of the Raft process."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

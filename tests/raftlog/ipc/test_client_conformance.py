@@ -1,7 +1,5 @@
 """The conformance suite, run against LogClient with a single node, a leader and a follower."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Leadership transfer as seen by LogClient, which observes only status updates."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

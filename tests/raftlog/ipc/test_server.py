@@ -1,7 +1,5 @@
 """The Unix socket server of the Raft process."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 import stat

@@ -1,7 +1,5 @@
 """A commit that waits for a CPU is not a slow disk."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftlog.consensus.outbox import Outbox

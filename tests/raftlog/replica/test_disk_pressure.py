@@ -1,7 +1,5 @@
 """Disk pressure levels and their effects ("cluster-wide disk exhaustion" in DESIGN.md)."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A cluster is founded only by a complete set of empty members, and never mixes with another cluster."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing

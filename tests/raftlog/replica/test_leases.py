@@ -1,7 +1,5 @@
 """Lease polls among real Raft nodes. A lease of the test applier closes when `renewal` commands have been applied."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """The path of a proposal through the cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftlog.base.config import RaftConfig

@@ -1,7 +1,5 @@
 """Restarting a node from its disk."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

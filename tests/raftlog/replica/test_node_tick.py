@@ -1,7 +1,5 @@
 """The contract of a tick."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

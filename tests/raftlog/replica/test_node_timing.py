@@ -1,7 +1,5 @@
 """A node's status, deadlines and apply time budget."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

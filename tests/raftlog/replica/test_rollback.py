@@ -1,7 +1,5 @@
 """A node whose disk was replaced by an older copy, or that rebuilds its database ("rolled-back disk" in DESIGN.md)."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing

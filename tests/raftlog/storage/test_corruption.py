@@ -1,7 +1,5 @@
 """An unusable store fails at startup with a one-line message, and damage is recorded for the rebuild."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

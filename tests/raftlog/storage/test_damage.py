@@ -1,7 +1,5 @@
 """Random damage to a real data file, crashes inside LMDB, and the files that drive a rebuild."""
 
-from __future__ import annotations
-
 import errno
 import json
 import signal

@@ -1,7 +1,5 @@
 """Entry checksums detect corruption that LMDB does not."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import msgpack
 import pytest
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Reading the log of a node from outside its Raft process."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Mutual authentication and frame integrity."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

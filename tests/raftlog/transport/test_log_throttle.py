@@ -1,7 +1,5 @@
 """Rate limiting of warnings."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

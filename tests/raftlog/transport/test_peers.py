@@ -1,7 +1,5 @@
 """Peer connections over loopback sockets, with a fake clock."""
 
-from __future__ import annotations
-
 import itertools
 import select
 import selectors

@@ -1,7 +1,5 @@
 """Peers that are known by name. The live chaos fault `readdress` covers the system's real resolver."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from pathlib import Path

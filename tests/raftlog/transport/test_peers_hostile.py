@@ -1,7 +1,5 @@
 """Attacks on peer connections: garbage, oversized and replayed frames, and wrong secrets."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from typing import Any

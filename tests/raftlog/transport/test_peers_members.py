@@ -1,7 +1,5 @@
 """Connections follow the membership, and two nodes connect if either knows the other's address."""
 
-from __future__ import annotations
-
 from raftlog.base.addresses import Address
 from raftlog.transport.link import PASSIVE_DIAL_DELAY_S
 from tests.support.raftlog.peer_net import Net

@@ -1,7 +1,5 @@
 """Peer connections over TLS, on loopback sockets."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import socket

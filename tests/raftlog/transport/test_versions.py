@@ -1,7 +1,5 @@
 """The cluster version check at the end of the peer handshake."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

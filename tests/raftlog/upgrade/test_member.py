@@ -1,7 +1,5 @@
 """Upgrading members on the stored data directories, without sockets. A crash closes the disk without a commit."""
 
-from __future__ import annotations
-
 from collections import deque
 from contextlib import closing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The decisions of upgrading members, one at a time and in random interleavings with crashes."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -114,7 +114,7 @@ def test_value_that_would_change_is_refused(kind: Any, value: object, path: str)
 
 
 def test_annotation_may_name_a_later_class() -> None:
-    def function(value: Later) -> None: ...  # noqa: F821
+    def function(value: Later) -> None: ...
 
     parameters = Parameters("task", function)
 

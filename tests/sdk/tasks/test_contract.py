@@ -1,7 +1,5 @@
 """The pytest fixture and a real node give an application the same behaviour."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing

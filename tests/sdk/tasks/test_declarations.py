@@ -1,7 +1,5 @@
 """Mistakes in declarations and arguments are reported before anything is sent, and the fixture's own behaviour."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any

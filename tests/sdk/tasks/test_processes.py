@@ -1,7 +1,5 @@
 """Attempts in real child processes, without a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

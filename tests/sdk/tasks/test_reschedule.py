@@ -1,7 +1,5 @@
 """A move that races with a worker, against the API of an in-memory cluster."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A flood of requests removes neither earlier audit entries nor those of others, and the log stays bounded."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The replicated authentication flag and per-team target type grants."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

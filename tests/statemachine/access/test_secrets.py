@@ -1,7 +1,5 @@
 """Storage of encrypted team secrets."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Team settings. See also testdata/teams.txt."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

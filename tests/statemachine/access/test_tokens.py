@@ -1,7 +1,5 @@
 """Storage of API tokens."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Corruption alarms in the replicated state."""
 
-from __future__ import annotations
-
 from statemachine.model.limits import ALARMS_MAX
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Audited, ClearAlarm, RaiseAlarm

@@ -1,7 +1,5 @@
 """Claims on scheduled backups, and fencing tokens after a restore."""
 
-from __future__ import annotations
-
 from statemachine.model.limits import BACKUP_MS_MAX, FENCING_TOKENS_SKIPPED
 from statemachine.model.records import DigestReport
 from statemachine.protocol.commands import ClaimBackup, ExpireSession, RenewSession, ReportBackup

@@ -1,7 +1,5 @@
 """Checkpoints and digest reports, on three replicas of one log."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.cluster.integrity import CHECKPOINTS_KEPT, REPORTS_PER_CHECKPOINT

@@ -1,7 +1,5 @@
 """Attempt leases: started claims outlast their session, and move to the node's next one."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Cluster-wide pause and resume."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.records import ClusterPause, RunKind, RunState, Scheduling

@@ -1,7 +1,5 @@
 """Session expiry and the revocation of claims in batches."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Remote attempts move to another session instead of being lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

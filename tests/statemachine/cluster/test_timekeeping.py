@@ -1,7 +1,5 @@
 """Queries about the time that the leader keeps, beyond the transcript `timekeeping.txt`."""
 
-from __future__ import annotations
-
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import AttemptOutcome

@@ -1,7 +1,5 @@
 """The ids of teams' workers, including plain ones, and the reach of their reports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The sessions of stateless workers: authorization, renewal, limits and clean-up."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A cause is the same for all runs that fail in the same way."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

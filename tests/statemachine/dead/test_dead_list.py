@@ -1,7 +1,5 @@
 """The dead list counts each dead run once, until it is redriven, dismissed or expired."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Listing and redriving dead runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.records import AttemptOutcome, RunKind, RunState

@@ -1,7 +1,5 @@
 """A copy of a run that predates its redrive is never restored, and the record of that is deleted in the end."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.history.retention import RetentionRule

@@ -1,7 +1,5 @@
 """Priority aging: a run that has waited long enough gains one priority level."""
 
-from __future__ import annotations
-
 from statemachine.model.limits import AGED_AFTER_MS
 from statemachine.protocol.commands import RenewSession
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome

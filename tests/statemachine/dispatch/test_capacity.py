@@ -1,7 +1,5 @@
 """Dispatch constraints: slots per target kind, and node tags."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs that wait for an unavailable destination. tests/node/runner has whole outages and rate limits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The order of dispatch and the choice of node."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.limits import DISPATCH_MAX

@@ -1,7 +1,5 @@
 """Fair sharing of slots between teams, and bounds on the cost of dispatch."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable
 from itertools import combinations

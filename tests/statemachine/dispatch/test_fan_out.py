@@ -1,7 +1,5 @@
 """Jobs with `all_nodes`: one parent per tick, and one node run per matching node."""
 
-from __future__ import annotations
-
 import random
 from itertools import count
 from typing import Any

@@ -1,7 +1,5 @@
 """Concurrency groups. testdata/groups.txt covers their commands, locks and fencing tokens."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

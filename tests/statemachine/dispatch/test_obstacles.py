@@ -1,7 +1,5 @@
 """The obstacles that are recorded in runs while they wait."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

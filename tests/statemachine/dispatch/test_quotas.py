@@ -1,7 +1,5 @@
 """Team quotas and weights."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

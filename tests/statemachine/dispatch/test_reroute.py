@@ -1,7 +1,5 @@
 """Runs move away from nodes that cannot reach their target, and come back when the nodes recover."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from itertools import count
 from typing import Any

@@ -1,7 +1,5 @@
 """Dispatch to stateless workers."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Iterator

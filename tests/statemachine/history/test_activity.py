@@ -1,7 +1,5 @@
 """The time series of run results, start delays and queue depth."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

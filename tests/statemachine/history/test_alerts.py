@@ -1,7 +1,5 @@
 """One notification when a job stops for any reason, one when it recovers, and the `overdue` event."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any

@@ -1,7 +1,5 @@
 """Archiving deletes only the runs that a listed file holds, and never lets a tick fire twice."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 from unittest.mock import Mock

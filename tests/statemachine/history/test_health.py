@@ -1,7 +1,5 @@
 """How runs and job changes decide a job's health and last error."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Notifications about runs that are late while they wait."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

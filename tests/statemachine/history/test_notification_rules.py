@@ -1,7 +1,5 @@
 """Notification thresholds, silence periods and recoveries."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any

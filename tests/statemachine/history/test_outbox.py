@@ -1,7 +1,5 @@
 """The notification outbox: limits, retries and numbering."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Retention deletes expired records, and none that a job or a run still needs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The rollup of run results into job statistics."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.cluster import sessions

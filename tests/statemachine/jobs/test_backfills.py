@@ -1,7 +1,5 @@
 """Backfill limits. See also testdata/backfill.txt."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX

@@ -1,7 +1,5 @@
 """Calendar limits and queries. See also testdata/calendars.txt."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model import limits

@@ -1,7 +1,5 @@
 """Completed jobs and predicted replies. See also testdata/finished_jobs.txt."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

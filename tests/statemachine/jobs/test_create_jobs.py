@@ -1,7 +1,5 @@
 """CreateJobs has the effect of its creates, applied one by one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

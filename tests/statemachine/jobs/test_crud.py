@@ -1,7 +1,5 @@
 """Creating, updating and deleting jobs: limits, idempotency keys and the effect on existing runs."""
 
-from __future__ import annotations
-
 import math
 import re
 from typing import Any

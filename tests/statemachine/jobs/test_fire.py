@@ -1,7 +1,5 @@
 """Validation of Fire items, and tracking of the next tick."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

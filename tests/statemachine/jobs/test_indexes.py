@@ -1,7 +1,5 @@
 """The job indexes."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.job_spec import JobSource

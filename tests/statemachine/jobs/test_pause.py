@@ -1,7 +1,5 @@
 """Pause and resume. See also testdata/pause.txt."""
 
-from __future__ import annotations
-
 from statemachine.history.retention import RetentionRule
 from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX, OLDER_EDITS_KEPT_MAX
 from statemachine.model.records import AttemptOutcome, EarlierSchedule, RunKind, RunState

@@ -1,7 +1,5 @@
 """`after_completion: delete` keeps a job for as long as one of its runs can be redriven from the dead list."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

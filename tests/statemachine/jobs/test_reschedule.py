@@ -1,7 +1,5 @@
 """Recovery from a wrong time, beyond the transcript `reschedule.txt`: history, quarantine and the leader's queries."""
 
-from __future__ import annotations
-
 from statemachine.history.retention import needed_from_ms
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import FIRE_AHEAD_MAX_MS, TIME_DOUBTED_MS

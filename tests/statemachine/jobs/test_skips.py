@@ -1,7 +1,5 @@
 """Skipped ranges: each is one record, and no tick is counted twice."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A job's history is bounded, pauses do not push its definitions out, and each version has its author."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

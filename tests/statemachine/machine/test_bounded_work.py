@@ -1,7 +1,5 @@
 """The work of one apply does not grow with the product of its commands and the size of a job's history."""
 
-from __future__ import annotations
-
 from pkgutil import resolve_name
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """A proposal is applied once, despite duplicates, reordering and restarts."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.limits import PROPOSAL_COMMANDS_MAX, RESULTS_KEPT_MAX

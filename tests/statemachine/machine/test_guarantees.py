@@ -1,7 +1,5 @@
 """One example for each guarantee that the state machine provides."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.machine import Machine

@@ -1,7 +1,5 @@
 """Apply never raises on its input: random bytes, mutated commands and boundary values."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The applied index, atomicity, the digest and the state format."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Apply random command histories, and check after each apply what must hold whatever the scheduling rules are."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Read views and snapshots through `StateReader`."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every supported cluster version behaves as it did when it was recorded, on this build and on the next."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

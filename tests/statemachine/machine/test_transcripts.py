@@ -13,8 +13,6 @@ Set HORAE_REWRITE_TRANSCRIPTS=1 to write the current output into the files, then
 Indented lines are the expected output.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The RunsChanged event: one entry for each run that an apply created or changed."""
 
-from __future__ import annotations
-
 import msgspec
 
 from statemachine.model.records import RunState

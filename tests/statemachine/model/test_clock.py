@@ -1,7 +1,5 @@
 """The cluster clock protects against one wrong clock in three. Several tests disable a guard to show its effect."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The grace of a tick around a conversion's downtime."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.cluster.pause import begin_downtime

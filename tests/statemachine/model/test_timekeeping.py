@@ -1,7 +1,5 @@
 """Ages that leave out the periods which the cluster clock skipped."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

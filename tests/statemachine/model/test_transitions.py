@@ -1,7 +1,5 @@
 """Properties of the transition table, and its diagram."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

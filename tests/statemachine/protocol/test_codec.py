@@ -1,7 +1,5 @@
 """Encoding and decoding of commands, replies, events and records."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """Records and commands can be exchanged between versions that differ by an optional field."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

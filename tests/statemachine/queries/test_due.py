@@ -1,7 +1,5 @@
 """The queries on the `due` index that the ticker uses."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

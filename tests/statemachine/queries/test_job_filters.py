@@ -1,7 +1,5 @@
 """The indexes by health and label, compared with a recount."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import product
 from random import Random

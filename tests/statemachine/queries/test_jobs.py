@@ -1,7 +1,5 @@
 """Job listings."""
 
-from __future__ import annotations
-
 from statemachine.model.limits import TEAM_LENGTH_MAX
 from statemachine.protocol.commands import RunNow
 from tests.support.statemachine.driver import NOW_MS, Driver

@@ -1,7 +1,5 @@
 """Queries of `ReadView`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

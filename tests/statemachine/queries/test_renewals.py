@@ -1,7 +1,5 @@
 """The queries that decide whether a renewal is a heartbeat or a log entry."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.limits import LATE_ROWS_MAX

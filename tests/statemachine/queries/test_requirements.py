@@ -1,7 +1,5 @@
 """Jobs get the same key exactly if they need the same nodes and grants."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.targets import HttpTarget, KubernetesTarget

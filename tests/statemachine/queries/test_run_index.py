@@ -1,7 +1,5 @@
 """The sources of run ids for lists across jobs."""
 
-from __future__ import annotations
-
 from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol.commands import CancelRun, DeleteJob
 from statemachine.store.keys import node_run_id

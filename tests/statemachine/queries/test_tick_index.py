@@ -1,7 +1,5 @@
 """Reads of the runs that have made up for missed ticks."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.records import AttemptOutcome, RunState

@@ -1,7 +1,5 @@
 """The next run time shown to users, including runs created ahead of time."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.records import Job

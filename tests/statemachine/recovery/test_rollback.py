@@ -1,7 +1,5 @@
 """An unexpected exception during apply is rolled back and quarantines one job."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The background scrubber."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

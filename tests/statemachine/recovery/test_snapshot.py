@@ -1,7 +1,5 @@
 """Reading, receiving and installing snapshots."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

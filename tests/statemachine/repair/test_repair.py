@@ -1,7 +1,5 @@
 """Repair changes only overdue or inconsistent rows. See also testdata/repair_*.txt."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from msgspec.structs import replace

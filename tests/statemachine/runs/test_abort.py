@@ -1,7 +1,5 @@
 """An aborted run keeps nothing of the state that it was in."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Every way in which a late run ends its wait sends one `late` notification, with the delay."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.job_spec import Notify

@@ -1,7 +1,5 @@
 """The state of a run whose target has not confirmed the end of its attempt."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """The `max_runs` budget: refunds, and changes of the limit while runs are reserved."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from chaos.fuzz import invariants

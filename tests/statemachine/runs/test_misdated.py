@@ -1,7 +1,5 @@
 """Tests of `is_misdated`, which detects run timestamps from before the cluster's clock was set back."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The verdict of each overlap policy, as in "Overlapping runs" in docs/concepts/policies.md."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 import pytest

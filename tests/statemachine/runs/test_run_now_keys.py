@@ -1,7 +1,5 @@
 """Idempotency keys of manual runs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS

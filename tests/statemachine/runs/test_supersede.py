@@ -1,7 +1,5 @@
 """An edit changes how waiting work runs, never whether it runs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Row checksums and table sums, with specific damage to real LMDB files."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path

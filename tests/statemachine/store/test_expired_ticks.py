@@ -1,7 +1,5 @@
 """The record of the due times whose history files were removed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from statemachine.model.history_files import DAY_MS

@@ -1,7 +1,5 @@
 """The history of job pauses, cluster pauses and outages, and the caller of each pause."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """Key encodings and their sort order."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """An overlay behaves like a write transaction, and leaves the state as it was."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

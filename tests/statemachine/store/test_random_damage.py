@@ -1,7 +1,5 @@
 """Random damage to the LMDB file of a populated state. Each case runs in a child process, because LMDB may crash."""
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import random

@@ -1,7 +1,5 @@
 """The rollup queue keeps its order and its count, however its entries are packed into rows."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.records import RollupEntry, RunState

@@ -1,7 +1,5 @@
 """Jobs that are due together keep their rows together, and a move changes nothing else."""
 
-from __future__ import annotations
-
 import pytest
 
 from chaos.fuzz import invariants

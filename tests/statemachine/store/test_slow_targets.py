@@ -1,7 +1,5 @@
 """Detection of slow targets, and the limit on their share of slots."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

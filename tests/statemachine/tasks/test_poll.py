@@ -1,7 +1,5 @@
 """The selection of runs by a poll, and the effects of a worker's reports."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 from typing import Any

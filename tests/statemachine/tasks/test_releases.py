@@ -1,7 +1,5 @@
 """The releases and the workers of an application."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.access.idempotency import last_job_key

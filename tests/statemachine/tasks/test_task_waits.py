@@ -1,7 +1,5 @@
 """Runs that no worker takes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The stored formats: which open, which are refused, and which are damage."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import msgspec

@@ -1,7 +1,5 @@
 """Copying the differences between two states."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from random import Random
 

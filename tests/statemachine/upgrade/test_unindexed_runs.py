@@ -1,7 +1,5 @@
 """The conversion cannot find an unfinished run that a bug has left in no index. Repair brings it back."""
 
-from __future__ import annotations
-
 import pytest
 
 from chaos.fuzz import invariants

@@ -1,7 +1,5 @@
 """The conversion of the state from before cluster versions: a stored cluster, and rows that it does not have."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

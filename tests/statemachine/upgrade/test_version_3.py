@@ -1,7 +1,5 @@
 """The conversion completes the indexes that release 0.4.0 had not built yet."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The conversion adds what cluster version 4 did not write, also to a state that has since had later versions."""
 
-from __future__ import annotations
-
 import pytest
 
 from chaos.fuzz import invariants

@@ -1,7 +1,5 @@
 """The conversion adds the fields that cluster version 5 did not write."""
 
-from __future__ import annotations
-
 import pytest
 
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS

@@ -1,7 +1,5 @@
 """The conversion of cluster version 6 changes its markers and its unfinished runs."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import asdict, replace
 

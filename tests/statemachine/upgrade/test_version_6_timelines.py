@@ -3,8 +3,6 @@
 The rows have the shapes that the release writes. Job A ticks every 10 s, and a tick is due 8 s later.
 """
 
-from __future__ import annotations
-
 from struct import pack
 from typing import Any
 

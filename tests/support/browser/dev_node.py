@@ -1,7 +1,5 @@
 """A real `horae dev` node that browser tests can kill and restart."""
 
-from __future__ import annotations
-
 import json
 import signal
 import time
@@ -88,7 +86,7 @@ class DevNode:
     def _responds(self, path: str) -> bool:
         try:
             self.call("GET", path)
-        except (urllib.error.URLError, OSError):
+        except urllib.error.URLError, OSError:
             return False
         return True
 

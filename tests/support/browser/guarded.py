@@ -1,7 +1,5 @@
 """The dashboard of an in-process node that requires tokens."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 from collections.abc import Iterator

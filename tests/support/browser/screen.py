@@ -1,7 +1,5 @@
 """Helpers that drive and inspect the dashboard in Chromium."""
 
-from __future__ import annotations
-
 import base64
 import json
 import sys

@@ -1,7 +1,5 @@
 """A persistent bash session on a pseudo-terminal, for running documentation blocks."""
 
-from __future__ import annotations
-
 import os
 import pty
 import secrets

@@ -1,7 +1,5 @@
 """Helpers for table-driven checker tests, and the histories that several checker modules share."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

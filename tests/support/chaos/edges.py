@@ -1,7 +1,5 @@
 """Tests on both sides of an allowance's limit. tests/chaos/test_allowances.py runs each module's `EDGES`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 

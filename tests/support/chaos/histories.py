@@ -1,7 +1,5 @@
 """A small valid history, and builders for the events of others."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

@@ -1,13 +1,11 @@
 """Mutations that corrupt a recorded history, each with the guarantee that it must violate."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from itertools import pairwise
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -34,7 +32,6 @@ from chaos.history.queries import requested_definitions
 from statemachine.model.health import follows_health
 from statemachine.model.records import AttemptOutcome, Run, RunKind, RunState
 
-T = TypeVar("T")
 Mutation = Callable[[History, random.Random], History]
 
 
@@ -42,17 +39,17 @@ class NothingToMutate(Exception):
     """The history contains nothing that the mutation applies to."""
 
 
-def pick(rng: random.Random, found: Sequence[T]) -> T:
+def pick[T](rng: random.Random, found: Sequence[T]) -> T:
     if not found:
         raise NothingToMutate
     return found[rng.randrange(len(found))]
 
 
-def without(sequence: Sequence[T], removed: T) -> list[T]:
+def without[T](sequence: Sequence[T], removed: T) -> list[T]:
     return [item for item in sequence if item is not removed]
 
 
-def instead(sequence: Sequence[T], old: T, new: T) -> list[T]:
+def instead[T](sequence: Sequence[T], old: T, new: T) -> list[T]:
     return [new if item is old else item for item in sequence]
 
 

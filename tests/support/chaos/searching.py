@@ -1,7 +1,5 @@
 """Search seeds for a violation, for tests that disable a safeguard and expect a failure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A builder of histories with whole runs, for the model and the checkers of progress and causes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any, Self
 

@@ -1,7 +1,5 @@
 """Helpers for tests of the model, whose histories contain only the ticks that a case is about."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from chaos.history.events import History

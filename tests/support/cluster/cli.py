@@ -1,7 +1,5 @@
 """Run the `horae` command without blocking the test's event loop."""
 
-from __future__ import annotations
-
 import asyncio
 
 from node.launcher.process import HORAE

@@ -1,11 +1,9 @@
 """Helpers that poll a cluster's API, because its nodes run in other processes."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 
@@ -17,10 +15,9 @@ from node.launcher.cluster import LocalCluster
 POLL_EVERY_S = 0.1
 RARE_SCHEDULE = "@every 3660d"
 """For jobs that must not tick during a test. `@every 1h` would tick on the hour, not an hour after its creation."""
-Value = TypeVar("Value")
 
 
-async def until(what: str, poll: Callable[[], Awaitable[Value | None]], timeout_s: float) -> Value:
+async def until[Value](what: str, poll: Callable[[], Awaitable[Value | None]], timeout_s: float) -> Value:
     """Poll `poll` and return its first truthy value. Raise AssertionError after `timeout_s`."""
     value: Value | None = None
     deadline = time.monotonic() + timeout_s
@@ -43,7 +40,7 @@ async def leader_of(api: Api, *, other_than: str | None = None, timeout_s: float
     async def poll() -> str | None:
         try:
             _, cluster = await api.once("GET", "/v1/cluster?consistency=local")
-        except (aiohttp.ClientError, OSError, TimeoutError):
+        except aiohttp.ClientError, OSError, TimeoutError:
             return None
         leader = cluster.get("leader")
         return leader if leader != other_than else None

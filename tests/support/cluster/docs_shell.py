@@ -1,7 +1,5 @@
 """Helpers for running the documentation's code blocks in a shell."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """The previous release, taken from the Git history. Update both constants when work on a new release starts."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Compare the replicas on disk. The nodes are killed first, so only durable state counts."""
 
-from __future__ import annotations
-
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
 from statemachine.reader import StateReader

@@ -1,7 +1,5 @@
 """Rotate the keys of a running test cluster."""
 
-from __future__ import annotations
-
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.cli import horae
 

@@ -1,7 +1,5 @@
 """Hooks for test_contract.py, loaded through schemathesis.toml."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import schemathesis

@@ -1,7 +1,5 @@
 """Search a cluster's files and responses for a secret value."""
 
-from __future__ import annotations
-
 import base64
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A recording HTTP target that runs in the test process."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping

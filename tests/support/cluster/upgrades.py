@@ -1,7 +1,5 @@
 """Restart the nodes of a test cluster on another build. `make_next_build` returns the build to upgrade to."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Mapping
 from typing import Any

@@ -23,14 +23,15 @@ async def aconnect(leaks: bool = False) -> list[str]:
     return await sync_to_async(connect.function)(leaks)
 
 
-
 @task
 async def echo(*args: Any, **kwargs: Any) -> Any:
     return [args, kwargs]
 
+
 @task
 def evaluate(expression: str) -> Any:
     return eval(expression)  # noqa: S307
+
 
 @task(takes_context=True, backend="retrying")
 def fail_once(context: Any) -> str:

@@ -1,7 +1,5 @@
 """Servers that authenticate requests: an OAuth2 provider with its API, and the Lambda Invoke API."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

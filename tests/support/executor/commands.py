@@ -67,7 +67,7 @@ def is_gone(pid: int) -> bool:
     """Return True if the process has exited. An unreaped zombie counts as exited."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return True
     return state in "ZX"
 

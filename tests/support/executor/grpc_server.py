@@ -1,7 +1,5 @@
 """A real gRPC server for the service reports.v1.Reports, which only its descriptors make known to a client."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager

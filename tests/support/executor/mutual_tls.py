@@ -1,7 +1,5 @@
 """A real server that requires client certificates (nginx)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A real outbound proxy (tinyproxy)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

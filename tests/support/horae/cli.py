@@ -1,7 +1,5 @@
 """Fixtures that run CLI commands against an in-process node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from typing import Any

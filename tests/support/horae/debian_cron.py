@@ -1,7 +1,5 @@
 """Run Debian's cron daemon for one tick, without changing the host."""
 
-from __future__ import annotations
-
 import datetime
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Run Horae as process 1 of a real PID namespace."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

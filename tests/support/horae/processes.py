@@ -1,7 +1,5 @@
 """Single-node `horae serve` and `horae dev` processes."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

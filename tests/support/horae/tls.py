@@ -1,7 +1,5 @@
 """TLS setup for tests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from horae.server.settings import ServeSettings

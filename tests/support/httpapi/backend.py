@@ -4,8 +4,6 @@ The node's runtime is not started, so nothing happens in the background. Tests m
 scheduler and a runner would propose, and the wall clock only moves when a test moves it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -1,7 +1,5 @@
 """A reader of server-sent events."""
 
-from __future__ import annotations
-
 import asyncio
 
 from aiohttp import ClientResponse

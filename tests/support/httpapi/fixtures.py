@@ -1,7 +1,5 @@
 """Fixtures and helpers that serve a Backend over HTTP in the test's event loop."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass

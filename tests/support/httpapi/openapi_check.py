@@ -1,7 +1,5 @@
 """Middleware that checks every response against the application's own OpenAPI document."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import jsonschema_rs

@@ -1,7 +1,5 @@
 """Sample jobs and runs for the overview."""
 
-from __future__ import annotations
-
 from tests.support.httpapi.backend import Backend
 
 

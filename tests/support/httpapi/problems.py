@@ -1,7 +1,5 @@
 """Assertions on problem documents."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The role that each route requires. Written out by hand, so that a change to a route's role fails a test."""
 
-from __future__ import annotations
-
 from httpapi.routes.ui import PAGE_PATHS
 
 _PAGES = {f"GET {path}": "public" for path in ("/", *PAGE_PATHS, "/ui/assets/{name}", "/ui/{path}")}

@@ -1,7 +1,5 @@
 """Servers for tests of the Python client."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """A Backend served from its own thread, for synchronous tests and for code that runs its own event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import threading

@@ -1,7 +1,5 @@
 """Drive the archive of a Backend step by step."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from node.service.cluster.archive import Archive

@@ -1,7 +1,5 @@
 """A single-node log that applies each proposal directly to the real state machine, with fault injection."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

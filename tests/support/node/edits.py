@@ -1,13 +1,11 @@
 """A client and a receiver for scenarios in which jobs are edited while their work waits."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from chaos.fuzz import invariants
 from chaos.fuzz.api import Api
@@ -15,8 +13,6 @@ from chaos.fuzz.cluster import MemoryCluster
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.base.clock import unix_ms
 from tests.support.node.memory_cluster import EPOCH_MS
-
-T = TypeVar("T")
 
 
 class Call(NamedTuple):
@@ -77,7 +73,7 @@ class Site:
         """Do nothing."""
 
 
-def play(root: Path, scenario: Callable[[Site], Awaitable[T]]) -> T:
+def play[T](root: Path, scenario: Callable[[Site], Awaitable[T]]) -> T:
     """Run a scenario in virtual time, and check the state that it leaves."""
     site, results = Site(), list[asyncio.Future[T]]()
     root.mkdir(exist_ok=True)

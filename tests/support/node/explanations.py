@@ -1,11 +1,9 @@
 """A three-node cluster in virtual time, with shortcuts for tests of explanations."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from chaos.fuzz.cluster import MemoryCluster
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
@@ -18,7 +16,6 @@ from statemachine.model.targets import HttpTarget
 from tests.support.node.jobs import job_request
 from tests.support.node.memory_cluster import EPOCH_MS
 
-T = TypeVar("T")
 ALICE = Caller(caller_id="T1", name="alice", role="admin")
 
 
@@ -38,7 +35,7 @@ class ExplainedCluster(MemoryCluster):
     def __init__(self, root: Path) -> None:
         super().__init__(root, lambda _: {"http": SlowTarget(), "noop": NoopExecutor()}, epoch_ms=EPOCH_MS)
 
-    def ask(self, act: Callable[[Scheduler], Awaitable[T]], caller: Caller = ALICE) -> T:
+    def ask[T](self, act: Callable[[Scheduler], Awaitable[T]], caller: Caller = ALICE) -> T:
         """Call a node's service on behalf of `caller`. Errors are raised."""
 
         async def request() -> T:

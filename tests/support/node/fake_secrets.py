@@ -1,7 +1,5 @@
 """An in-memory source of secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

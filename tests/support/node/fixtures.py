@@ -1,14 +1,11 @@
 """An in-process node with the real state machine, runtime and service, on a log without a network."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -33,7 +30,6 @@ from statemachine.store.tables import MAP_SIZE_BYTES
 from tests.support.node.direct_log import DirectLog
 from tests.support.statemachine.driver import scratch_environment
 
-T = TypeVar("T")
 WAIT_S = 10.0
 CONFIG = NodeConfig(node="n1", http="127.0.0.1:8101", raft="127.0.0.1:7101", reconcile_every_s=0.5)
 START_MS = 1_796_001_000_100
@@ -81,7 +77,7 @@ class LiveNode:
     def read_view(self) -> AbstractContextManager[ReadView]:
         return self.reader.read_view()
 
-    async def wait_until(self, query: Callable[[], T | None]) -> T:
+    async def wait_until[T](self, query: Callable[[], T | None]) -> T:
         """Call `query` after each apply until it returns a value other than None."""
         async with asyncio.timeout(WAIT_S):
             while (response := query()) is None:

@@ -1,7 +1,5 @@
 """A recording HTTP target."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """Job requests for tests."""
 
-from __future__ import annotations
-
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol.commands import OpenSession

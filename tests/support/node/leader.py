@@ -1,7 +1,5 @@
 """Helpers for testing the loops that run on the leader."""
 
-from __future__ import annotations
-
 from node.base.context import NodeContext
 from node.base.right_of_way import RightOfWay
 from node.leader.loop import LeaderLoop

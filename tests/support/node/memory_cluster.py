@@ -1,14 +1,12 @@
 """The fuzzer's in-memory cluster, with direct calls to the service and a target that records its attempts."""
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from chaos.fuzz import cluster as in_memory
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
@@ -18,8 +16,6 @@ from statemachine.queries.read_view import ReadView
 
 NAMES = in_memory.NAMES
 EPOCH_MS = 1_796_004_000_000
-
-T = TypeVar("T")
 
 
 @dataclass(kw_only=True)
@@ -47,13 +43,13 @@ class MemoryCluster(in_memory.MemoryCluster):
             if attempt.node == name:
                 attempt.ended_s = min(attempt.ended_s, self.now_s)
 
-    def call(self, act: Callable[[Scheduler], Awaitable[T]]) -> T | None:
+    def call[T](self, act: Callable[[Scheduler], Awaitable[T]]) -> T | None:
         """Call a serving node, advancing virtual time. Return None if the call fails or no node is serving."""
         with suppress(HoraeError):
             return self.wait_for(act(self.serving[0].node.service)) if self.serving else None
         return None
 
-    def read(self, query: Callable[[ReadView], T]) -> T:
+    def read[T](self, query: Callable[[ReadView], T]) -> T:
         with self.read_view() as view:
             return query(view)
 

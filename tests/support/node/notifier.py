@@ -1,7 +1,5 @@
 """A notifier that tests step by hand, and a receiver for its webhooks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

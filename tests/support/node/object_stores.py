@@ -1,7 +1,5 @@
 """Log stores for tests: an in-memory fake and a real S3 server (MinIO)."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

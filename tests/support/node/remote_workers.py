@@ -1,7 +1,5 @@
 """Stateless workers that are connected to an in-process node through queues."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A client of the worker protocol that sends whatever a test asks for, over any channel."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 

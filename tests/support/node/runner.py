@@ -1,7 +1,5 @@
 """Claims, attempts and fakes for testing the runner."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 from pathlib import Path

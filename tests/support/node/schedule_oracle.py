@@ -3,8 +3,6 @@
 The oracle shares no code with node/. It uses `calendar` and `zoneinfo`, and checks every real minute.
 """
 
-from __future__ import annotations
-
 import calendar
 import random
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """A destination with scripted answers, which whole nodes call in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

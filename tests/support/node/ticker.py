@@ -1,7 +1,5 @@
 """A ticker and a fake state for it to read."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from types import SimpleNamespace

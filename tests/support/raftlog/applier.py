@@ -3,8 +3,6 @@
 It alternates between two databases: one holds the state and the other stages incoming snapshots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from typing import Any

@@ -1,7 +1,5 @@
 """A test bench: Raft nodes with one virtual clock, where the test controls the delivery of every message."""
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator

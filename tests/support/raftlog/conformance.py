@@ -4,8 +4,6 @@ The state machine is a ChainApplier. It replies with each command's sequence num
 with the command as its body. An empty topic means EVERY_NODE.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Protocol

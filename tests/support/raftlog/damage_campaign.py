@@ -5,8 +5,6 @@ and reads everything again. A third of the seeds damage the file only after the 
 The output is a JSON object that maps each outcome to its seeds.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import mmap

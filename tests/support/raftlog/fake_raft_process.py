@@ -1,7 +1,5 @@
 """A scripted fake of the Raft process's side of the local socket."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Fault injection for the Raft simulator."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """A single node that proposes and prints acknowledgements until it is killed. Its argument is a directory."""
 
-from __future__ import annotations
-
 import random
 import sys
 import time

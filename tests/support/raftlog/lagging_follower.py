@@ -1,7 +1,5 @@
 """Helpers for tests with a follower that needs a snapshot."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A Raft process for tests, with a state machine that counts how often each command was applied."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

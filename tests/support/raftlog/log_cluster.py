@@ -1,7 +1,5 @@
 """A cluster of real Raft processes on the loopback interface."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """One simulated node, and the parameters of a simulation."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from dataclasses import dataclass

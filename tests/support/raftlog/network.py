@@ -1,7 +1,5 @@
 """The simulated network: FIFO connections and their failures."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any

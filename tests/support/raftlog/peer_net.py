@@ -1,7 +1,5 @@
 """`Peers` instances on loopback sockets, with one selector and a fake clock."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Safety checks for a simulated cluster, evaluated during the run."""
 
-from __future__ import annotations
-
 from raftlog.base.interface import Proposal
 from raftlog.replica.proposals import ProposalId, id_of
 

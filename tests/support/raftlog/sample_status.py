@@ -1,7 +1,5 @@
 """An arbitrary LogStatus."""
 
-from __future__ import annotations
-
 from raftlog.base.interface import LogStatus, Role
 
 STATUS = LogStatus(

@@ -7,8 +7,6 @@ Checks after all faults heal: the leader is stable, however slow the network; al
 proposal and read has completed.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 import shutil

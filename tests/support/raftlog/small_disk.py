@@ -1,7 +1,5 @@
 """A small real file system for tests. Mounting requires root; otherwise the test is skipped."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

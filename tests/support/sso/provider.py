@@ -1,7 +1,5 @@
 """A real OpenID Connect provider. To try it by hand, run `python -m tests.support.sso.provider DIRECTORY`."""
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

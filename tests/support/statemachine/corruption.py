@@ -1,7 +1,5 @@
 """Damage a state behind the back of its checksums, and read all of it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Corrupt tables directly, and propose repairs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

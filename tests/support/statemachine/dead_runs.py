@@ -1,7 +1,5 @@
 """A state machine whose runs can die, be archived and expire."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from chaos.fuzz import invariants

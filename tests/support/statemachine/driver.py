@@ -1,7 +1,5 @@
 """A state machine on a temporary LMDB directory, with builders for common commands."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

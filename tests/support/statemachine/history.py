@@ -1,7 +1,5 @@
 """Sample records of the history archive."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from statemachine.model.history_files import HistoryFile

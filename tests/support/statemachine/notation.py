@@ -11,8 +11,6 @@ Lists are written as `a,b` and maps as `key:value,key:value`. A target is `noop`
 `kubernetes:NAMESPACE`.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import groupby
 from typing import Any, get_args

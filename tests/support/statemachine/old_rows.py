@@ -1,7 +1,5 @@
 """Turn a driver's state into one that older cluster versions could have left, and convert it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -4,8 +4,6 @@ Most commands are valid, so that histories reach deep states. Some are wrong on 
 repeated tick) to exercise rejections.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any

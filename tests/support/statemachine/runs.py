@@ -1,7 +1,5 @@
 """Shorthand for tests that create, dispatch and finish runs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """One sample of every command."""
 
-from __future__ import annotations
-
 from statemachine.dead.causes import dead_run_of
 from statemachine.model.groups import GroupSpec
 from statemachine.model.records import AttemptOutcome, Calendar, DigestReport, Secret, Team, TickCheck, Token

@@ -1,7 +1,5 @@
 """Shorthand for tests of tasks and their workers."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 

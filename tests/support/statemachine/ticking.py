@@ -1,7 +1,5 @@
 """A frequent job on a small cluster, for tests of ticks that wait. Times are seconds since NOW_MS."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 

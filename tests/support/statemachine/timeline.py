@@ -1,7 +1,5 @@
 """One job on a state machine whose time passes on request."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

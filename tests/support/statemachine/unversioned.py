@@ -1,7 +1,5 @@
 """Convert rows of the build before cluster versions, check the result, and run it to its end."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from chaos.fuzz import invariants

@@ -1,7 +1,5 @@
 """Builders for the commands of stateless workers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Compare the answers of an old API with today's. Today's may have more fields, but every old field keeps its value."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The data that the released builds wrote. tests/data/formats/README.md describes the files."""
 
-from __future__ import annotations
-
 import json
 import lzma
 import shutil

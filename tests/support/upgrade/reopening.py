@@ -1,7 +1,5 @@
 """Run real nodes of this build on an old data set, let them finish its work, and note what happens."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """The `horae dkron` commands."""
 
-from __future__ import annotations
-
 import click
 
 from horae.cli.imports.options import ImportOptions, import_options

@@ -1,7 +1,5 @@
 """Conversion of Dkron's shell, http and grpc executors to targets."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable, Mapping

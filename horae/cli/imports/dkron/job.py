@@ -1,7 +1,5 @@
 """Conversion of a Dkron job, as returned by `GET /v1/jobs` of Dkron 3 and 4."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Literal
 

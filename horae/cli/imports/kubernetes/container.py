@@ -1,7 +1,5 @@
 """Conversion of a CronJob's pod to a `container` target, for `--target container`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from decimal import Decimal, InvalidOperation, Overflow
@@ -136,7 +134,7 @@ def quantity(value: Any) -> Decimal:
         raise ValueError(f"{value!r} is not a valid quantity, such as 500m or 128Mi")
     try:
         amount = Decimal(found["number"]) * _SCALES[found["suffix"]]
-    except (InvalidOperation, Overflow):
+    except InvalidOperation, Overflow:
         amount = QUANTITY_MAX + 1
     if abs(amount) > QUANTITY_MAX:
         raise ValueError(f"{value!r} is too large")

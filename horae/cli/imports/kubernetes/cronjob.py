@@ -1,7 +1,5 @@
 """Conversion of a Kubernetes CronJob to a job with the same schedule, concurrency and template."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reading the fields of a Kubernetes object, so that each one is either converted or reported."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

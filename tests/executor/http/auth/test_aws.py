@@ -1,7 +1,5 @@
 """AWS Signature Version 4, verified by a real S3 server and by a stand-in for Lambda."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import AsyncIterator, Iterator
 from typing import Any

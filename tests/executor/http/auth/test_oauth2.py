@@ -1,7 +1,5 @@
 """OAuth2 client credentials: token requests, the token cache, and where tokens may go."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests for `horae job apply`."""
 
-from __future__ import annotations
-
 import json
 import socket
 from pathlib import Path

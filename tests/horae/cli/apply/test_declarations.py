@@ -1,7 +1,5 @@
 """Declared teams, calendars and groups, drift, and dry runs that agree with the real apply."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Applying files does not repeat work that is done, on the same cluster or on a new one."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

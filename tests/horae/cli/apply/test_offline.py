@@ -1,7 +1,5 @@
 """Shared defaults, `horae job validate` and the JSON Schema. No cluster is running."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`job apply --prune` deletes only what its files created, and nothing after an error or incomplete input."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """`horae cluster backup`. The backup runbook's test covers it on real nodes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from click.testing import CliRunner

@@ -1,7 +1,5 @@
 """The CLI and the SDK stay with one cluster, and a context follows its members."""
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path

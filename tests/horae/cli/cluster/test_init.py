@@ -1,7 +1,5 @@
 """`horae cluster init`, `init-node`, `move-node` and `renew-certs`."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import stat

@@ -1,7 +1,5 @@
 """`horae cluster keys` against an in-process cluster whose nodes load a file only when the test copies it."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Tests for `horae audit`."""
 
-from __future__ import annotations
-
 import json
 
 from statemachine.protocol.commands import DeleteJob

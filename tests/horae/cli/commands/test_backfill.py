@@ -1,7 +1,5 @@
 """Tests for `horae job backfill` and `horae backfill`."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for the `horae calendar` commands."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.horae.cli import Horae, create

@@ -1,7 +1,5 @@
 """Tests for the `horae cluster` commands."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for `horae completion`."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 

@@ -1,7 +1,5 @@
 """Tests for `horae context` and server selection."""
 
-from __future__ import annotations
-
 import json
 import socket
 import tomllib

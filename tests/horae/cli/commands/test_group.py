@@ -1,7 +1,5 @@
 """Tests for the `horae group` commands."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests for `horae whoami` and stored sessions. tests/cluster/security/test_sign_on.py runs `horae login`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

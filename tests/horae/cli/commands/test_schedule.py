@@ -1,7 +1,5 @@
 """Tests for `horae schedule preview`."""
 
-from __future__ import annotations
-
 import json
 import select
 import subprocess

@@ -1,7 +1,5 @@
 """Tests for `horae secret`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

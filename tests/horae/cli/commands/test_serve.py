@@ -1,7 +1,5 @@
 """Tests for the flags and environment variables of `horae serve` and `horae dev`."""
 
-from __future__ import annotations
-
 import socket
 import stat
 from dataclasses import fields

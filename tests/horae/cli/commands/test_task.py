@@ -1,7 +1,5 @@
 """Tests for the `horae task` commands, and for task jobs in other commands."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

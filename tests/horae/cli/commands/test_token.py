@@ -1,7 +1,5 @@
 """Tests for `horae token`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Removing a person revokes every token that they created."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The settings of `horae worker`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

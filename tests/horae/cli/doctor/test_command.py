@@ -1,7 +1,5 @@
 """`horae doctor` against an in-process node: exit codes, unreachable nodes and jobs that no node can run."""
 
-from __future__ import annotations
-
 import json
 import socket
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests for `horae status`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """Kubernetes and Dkron imports without --source must not change the jobs of another input."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

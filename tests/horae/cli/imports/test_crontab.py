@@ -1,7 +1,5 @@
 """Tests for `horae crontab import`."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Compare imported jobs with Debian's cron, which runs in private namespaces with a fake clock."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import json

@@ -1,7 +1,5 @@
 """Tests for `horae dkron import`. The expected behaviour is that of Dkron 4.0."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Converting robfig/cron schedules. The expected values were checked against robfig/cron 3.0.1."""
 
-from __future__ import annotations
-
 import pytest
 
 from horae.cli.imports.go_cron import NEVER, convert_schedule, duration_s

@@ -1,7 +1,5 @@
 """Run the examples in docs/how-to/migrate-from-*.md."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

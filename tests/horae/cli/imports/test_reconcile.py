@@ -1,7 +1,5 @@
 """Tests for importing again: identity, the three-way merge and pruning."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Tests for `horae job batch`."""
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for pausing, resuming and deleting several jobs."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from typing import Any

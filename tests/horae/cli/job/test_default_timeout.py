@@ -1,7 +1,5 @@
 """The default `timeout_s` depends on the target type, in the API and in each command that writes a job."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests for `--run-in`, and for durations in manifests."""
 
-from __future__ import annotations
-
 import json
 
 from node.base.clock import unix_ms

@@ -1,7 +1,5 @@
 """Tests for `horae job edit`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`horae job explain`, and its remedies: the tests run the commands that it prints."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import time

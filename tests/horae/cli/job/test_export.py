@@ -1,7 +1,5 @@
 """Tests for `horae job export`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests for `horae job history`, `diff`, `rollback` and `pause --until`."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for `interval_mode` in manifests and previews."""
 
-from __future__ import annotations
-
 import json
 
 import yaml

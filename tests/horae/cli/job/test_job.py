@@ -1,7 +1,5 @@
 """Tests for the `horae job` commands."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Tests for `horae job logs` and `horae job run --wait`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests for `horae job update`."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from typing import Any

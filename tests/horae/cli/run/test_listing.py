@@ -1,7 +1,5 @@
 """Tests for `horae run list` across jobs."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

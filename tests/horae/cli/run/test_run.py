@@ -1,7 +1,5 @@
 """Tests for the `horae run` commands."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import json

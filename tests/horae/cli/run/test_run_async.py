@@ -1,7 +1,5 @@
 """Tests for `horae run complete` and `horae run heartbeat`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests for the error messages and exit codes of API requests."""
 
-from __future__ import annotations
-
 import socket
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Tests for shell completion."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Tests for the configuration file of `horae serve`."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from dataclasses import asdict, fields

@@ -1,7 +1,5 @@
 """The request body that `horae job create` builds from its flags."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for reading and writing manifests."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

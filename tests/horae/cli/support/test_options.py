@@ -1,7 +1,5 @@
 """Option types that several commands share."""
 
-from __future__ import annotations
-
 import re
 
 import click

@@ -1,7 +1,5 @@
 """Tests for output formatting."""
 
-from __future__ import annotations
-
 import click
 import pytest
 

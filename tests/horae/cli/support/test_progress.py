@@ -1,7 +1,5 @@
 """Tests for the progress bar."""
 
-from __future__ import annotations
-
 import io
 import sys
 

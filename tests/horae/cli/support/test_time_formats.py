@@ -1,7 +1,5 @@
 """Durations and relative times in tables."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for the times that users type."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

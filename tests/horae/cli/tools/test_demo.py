@@ -1,7 +1,5 @@
 """Tests for the demo's view, sample jobs and sink."""
 
-from __future__ import annotations
-
 import io
 import random
 from pathlib import Path

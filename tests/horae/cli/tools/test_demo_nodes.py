@@ -1,7 +1,5 @@
 """Tests for the demo's process supervision, using idle processes in place of nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import select

@@ -1,7 +1,5 @@
 """Backups: GET /v1/cluster/snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from aiohttp.test_utils import TestClient

@@ -1,7 +1,5 @@
 """A clock jump in the API: its alarm, the command that accepts it, and the history that it must not expire."""
 
-from __future__ import annotations
-
 import pytest
 from aiohttp.test_utils import TestClient
 

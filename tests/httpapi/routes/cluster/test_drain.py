@@ -1,7 +1,5 @@
 """Draining and purging a node."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Each fault gives its finding, and a team sees nothing of other teams or of the installation."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, get_args

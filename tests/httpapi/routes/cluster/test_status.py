@@ -1,7 +1,5 @@
 """Cluster status, schedule previews, health probes and metrics."""
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 
 import pytest

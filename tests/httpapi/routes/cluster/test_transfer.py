@@ -1,7 +1,5 @@
 """Leadership transfer, which any node forwards to the leader."""
 
-from __future__ import annotations
-
 import pytest
 from aiohttp.test_utils import TestClient
 

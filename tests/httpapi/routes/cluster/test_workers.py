@@ -1,7 +1,5 @@
 """The list of workers and their totals."""
 
-from __future__ import annotations
-
 from aiohttp.test_utils import TestClient
 
 from statemachine.model.records import AttemptOutcome

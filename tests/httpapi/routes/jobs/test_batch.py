@@ -1,7 +1,5 @@
 """POST /v1/jobs:batch, which streams one result per line while it reads the request."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

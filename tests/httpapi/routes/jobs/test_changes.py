@@ -1,7 +1,5 @@
 """Replacing, patching, pausing and resuming a job."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Durations as text in request bodies, and `run_in`."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """GET /v1/jobs/{job_id}/explain."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from aiohttp.test_utils import TestClient

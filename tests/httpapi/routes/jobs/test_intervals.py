@@ -1,7 +1,5 @@
 """`interval_mode`: new jobs count from their start, and jobs with `epoch` keep their ticks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

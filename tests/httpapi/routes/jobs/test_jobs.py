@@ -1,7 +1,5 @@
 """Creating, reading, running and deleting jobs."""
 
-from __future__ import annotations
-
 import pytest
 from aiohttp.test_utils import TestClient
 

@@ -1,7 +1,5 @@
 """GET /v1/jobs: filters, sort orders and cursors."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Jobs addressed by team and name: get, create-or-replace and delete, alone and in batches."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """Structs inside a target: validation, updates, and credentials that must be secret references."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

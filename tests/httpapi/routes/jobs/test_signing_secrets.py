@@ -1,7 +1,5 @@
 """Signing secrets are write-only: responses show a mask instead."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Upcoming ticks: GET /v1/upcoming."""
 
-from __future__ import annotations
-
 import pytest
 from aiohttp.test_utils import TestClient
 

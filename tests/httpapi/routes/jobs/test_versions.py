@@ -1,7 +1,5 @@
 """A job's versions, their differences, rollback, and pauses that end by themselves."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

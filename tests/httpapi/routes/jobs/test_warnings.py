@@ -1,7 +1,5 @@
 """Every way to save a job warns of a secret reference in `args`, which is never expanded."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Following a run's log across retries and nodes, with readers that reconnect or stall."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

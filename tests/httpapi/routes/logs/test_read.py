@@ -1,7 +1,5 @@
 """Reading the log of an attempt, locally or by forwarding to the node that ran it."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from unittest.mock import AsyncMock

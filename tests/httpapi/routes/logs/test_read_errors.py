@@ -1,7 +1,5 @@
 """Responses for logs that the disk or the log store fails to return."""
 
-from __future__ import annotations
-
 import pytest
 
 from httpapi.framework import event_stream

@@ -1,7 +1,5 @@
 """The API gives the same answers for a run in the archive as for one in the database."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

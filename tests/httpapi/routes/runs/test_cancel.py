@@ -1,7 +1,5 @@
 """Cancelling a run."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Asynchronous completion: targets send heartbeats and report the outcome of an attempt."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The dead list through the API: groups, their runs, dismissal and redrive, in both tiers and across an upgrade."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import AsyncMock
 

@@ -1,7 +1,5 @@
 """Listing dead runs and redriving them, one at a time or in bulk."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

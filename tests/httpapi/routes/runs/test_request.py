@@ -1,7 +1,5 @@
 """The request of an attempt: the job version and args that it comes from, and when it is not known."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

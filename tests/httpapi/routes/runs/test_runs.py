@@ -1,7 +1,5 @@
 """Reading runs and job history, and the consistency headers of reads."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

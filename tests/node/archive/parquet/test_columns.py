@@ -1,7 +1,5 @@
 """The columns as an analyst sees them: docs/concepts/history.md, checked with DuckDB."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The history file format: round trips, merges, damage, and reading with DuckDB."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Searching history files, compared with filtering a list."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import replace

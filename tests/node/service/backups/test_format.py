@@ -1,7 +1,5 @@
 """Backup and restore."""
 
-from __future__ import annotations
-
 from contextlib import aclosing, closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Recovery, backup and defragmentation of stopped nodes, with real Raft nodes and the real state machine."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Scheduled backups by several nodes that share one log, and their stores."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Every member gives the same findings, names the right node, and clears them after healing."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Cluster-wide pause and resume on three nodes, in virtual time."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing

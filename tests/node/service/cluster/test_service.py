@@ -1,7 +1,5 @@
 """The cluster service. Multi-node cases are in tests/cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

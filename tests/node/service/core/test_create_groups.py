@@ -1,7 +1,5 @@
 """Concurrent creates of one caller are written together."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

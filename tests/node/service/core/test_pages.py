@@ -1,7 +1,5 @@
 """Cursor pagination."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.interface.errors import Malformed

@@ -1,7 +1,5 @@
 """The errors of failed writes."""
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 from hashlib import sha256
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads from the local replica."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.interface.errors import OutcomeUnknown, Unavailable

@@ -1,7 +1,5 @@
 """Commands that need a newer cluster version."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Job lists: their order, their pages and the bounds on their work."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from itertools import chain, product

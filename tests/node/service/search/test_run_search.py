@@ -1,7 +1,5 @@
 """Lists of runs across jobs, compared with a naive filter over everything that was stored."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from itertools import count

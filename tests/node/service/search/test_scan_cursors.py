@@ -1,7 +1,5 @@
 """The cursor of a scan that stops at another team's row does not reveal that row."""
 
-from __future__ import annotations
-
 from base64 import urlsafe_b64decode
 
 import pytest

@@ -1,7 +1,5 @@
 """The list of upcoming runs."""
 
-from __future__ import annotations
-
 import pytest
 
 import node.service.search.upcoming

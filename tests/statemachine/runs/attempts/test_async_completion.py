@@ -1,7 +1,5 @@
 """Asynchronous completion. See also testdata/completion.txt."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

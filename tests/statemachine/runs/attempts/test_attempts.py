@@ -1,7 +1,5 @@
 """Attempt reports: Start, Finish and Withdraw."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The job version and fencing token that a run keeps for each of its earlier attempts."""
 
-from __future__ import annotations
-
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol import commands as c
 from tests.support.statemachine.driver import NOW_MS, scratch_driver

@@ -1,7 +1,5 @@
 """Lost nodes: redelivery, the loss limit, committed starts, and their interaction with changes and deadlines."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Reports that end a run although it has retries left."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

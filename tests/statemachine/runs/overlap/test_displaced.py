@@ -1,7 +1,5 @@
 """A run that the overlap policy ends names the other run in `displaced_by`, and no other run does."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Overlap policies: limits always hold, and every way of ending a run frees its slot."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A tick that was fired ahead, and then fell due in an outage or a cluster pause, follows the misfire policy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

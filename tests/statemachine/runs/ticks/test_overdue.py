@@ -1,7 +1,5 @@
 """An overdue run gives way to its job's next tick, whatever it waits for. See docs/concepts/policies.md."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import chain
 from typing import Any, NamedTuple

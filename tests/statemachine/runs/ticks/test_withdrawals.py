@@ -1,7 +1,5 @@
 """A tick counts as unfired until it is due, and then has one record. See "Job changes" in DESIGN.md."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for `horae k8s import`."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

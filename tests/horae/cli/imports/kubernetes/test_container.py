@@ -1,7 +1,5 @@
 """Converting a CronJob to a container target."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Converting a CronJob to a kubernetes target."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for Kubernetes quantities and variable references."""
 
-from __future__ import annotations
-
 import contextlib
 from decimal import Decimal
 from typing import Any
