@@ -25,6 +25,8 @@ TEAM_TICKS_MAX = 50_000
 """Rows queued per team. The rest stay in the index until a later scan."""
 TURN_COST = 64
 """Work done for one team before the next team's turn, measured in runs created."""
+PROMOTED_MAX = 256
+"""Ticks that become urgent at a time, so that a whole burst does not lengthen one step."""
 
 
 def settle_ms(load: Load) -> int:
@@ -47,6 +49,9 @@ class DueQueue[Row: (DueTick, TimerDue)]:
 
     def __len__(self) -> int:
         return len(self._queued)
+
+    def __contains__(self, tick: Row) -> bool:
+        return tick in self._queued
 
     def add(self, tick: Row) -> None:
         """Queue a tick, ignoring duplicates. If the team's queue is full, drop the tick unless it is the earliest."""
@@ -71,40 +76,71 @@ class DueQueue[Row: (DueTick, TimerDue)]:
         return tick
 
 
-class TickQueue(DueQueue[DueTick]):
-    """A queue whose teams take turns only when time is short.
+class TickQueue:
+    """The ticks that wait for a Fire. Teams take turns only with their urgent ticks.
 
-    Until then, ticks are in order of time and job id, like most of the rows that a Fire writes. In the order of 200
-    teams' turns, or of the index, each tick would rewrite pages of its own.
+    The others are in order of time and job id, like most of the rows that a Fire writes. In the order of 200 teams'
+    turns, or of the index, each tick would rewrite pages of its own.
+
+    While there are both kinds, each gets half of the work. If early ticks had turns, the rest of a large team's burst
+    would wait for the next burst of every other team. If they had no share, one team's backlog would keep all bursts
+    from being fired ahead.
     """
 
     def __init__(self) -> None:
-        super().__init__()
-        self._in_order: list[tuple[int, str, DueTick]] = []
-        """A heap of all queued ticks, and of some that have left in their team's turn."""
+        self.urgent = DueQueue[DueTick]()
+        self.urgent_until_ms = 0
+        """The time up to which ticks are urgent, which the caller sets before each step."""
+        self._early: list[tuple[int, str, DueTick]] = []
+        self._is_early: set[DueTick] = set()
+        self._early_credit = 0.0
+        """The work that early ticks are owed."""
+        self._took_early = False
+
+    def __len__(self) -> int:
+        return len(self.urgent) + len(self._early)
 
     def add(self, tick: DueTick) -> None:
-        if tick in self._queued:
+        """Queue a tick, ignoring duplicates. Past a limit it counts as urgent, so that its team's limit applies."""
+        if tick in self._is_early or tick in self.urgent:
             return
-        super().add(tick)
-        heapq.heappush(self._in_order, (tick.due_ms, tick.job_id, tick))
-        if len(self._in_order) > 2 * len(self._queued) + SCAN_ROWS_MAX:
-            self._in_order = sorted((one.due_ms, one.job_id, one) for one in self._queued)
+        if tick.due_ms > self.urgent_until_ms and len(self._early) < TEAM_TICKS_MAX:
+            self._is_early.add(tick)
+            heapq.heappush(self._early, (tick.due_ms, tick.job_id, tick))
+        else:
+            self.urgent.add(tick)
 
-    def earliest(self) -> DueTick:
-        """Return the first tick in order. The queue must not be empty."""
-        while (tick := self._in_order[0][2]) not in self._queued:
-            heapq.heappop(self._in_order)
-        return tick
+    def can_take(self, until_ms: float) -> bool:
+        """Return whether a tick is urgent, or is due by `until_ms`."""
+        return bool(self.urgent) or self._has_early(until_ms)
 
-    def take(self, urgent_until_ms: int) -> DueTick:
-        """Remove the earliest tick, unless it is due by `urgent_until_ms`. In that case, `pop` one."""
-        tick = self.earliest()
-        if tick.due_ms <= urgent_until_ms:
-            return self.pop()
-        heapq.heappop(self._in_order)
-        heap = self._turns.flows[tick.team][0]
-        self._turns.discard(tick.team, heap)
-        heapq.heappop(heap)
-        self._queued.remove(tick)
+    def take(self, until_ms: float) -> DueTick:
+        """Remove the next tick of those for which `can_take` holds. The caller must `charge` its cost."""
+        self._promote()
+        has_early = self._has_early(until_ms)
+        if not (has_early and self.urgent):
+            self._early_credit = 0.0
+        self._took_early = has_early and (self._early_credit > 0 or not self.urgent)
+        return self._pop_early() if self._took_early else self.urgent.pop()
+
+    def charge(self, team: str, cost: float) -> None:
+        """Record the cost of the tick that was taken last."""
+        if self._took_early:
+            self._early_credit -= cost
+        else:
+            self._early_credit += min(cost, TURN_COST)
+            self.urgent.charge(team, cost)
+
+    def _promote(self) -> None:
+        for _ in range(PROMOTED_MAX):
+            if not self._has_early(self.urgent_until_ms):
+                return
+            self.urgent.add(self._pop_early())
+
+    def _has_early(self, until_ms: float) -> bool:
+        return bool(self._early) and self._early[0][0] <= until_ms
+
+    def _pop_early(self) -> DueTick:
+        tick = heapq.heappop(self._early)[2]
+        self._is_early.remove(tick)
         return tick

@@ -12,6 +12,7 @@ import heapq
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from math import inf
 
 from executor.base import watchdog
 from node.base.config import COVER_MS, NodeConfig
@@ -48,7 +49,7 @@ STEP_S = 0.02
 FIRES_MAX = 3
 """Full Fires in flight, unless the load allows fewer. A renewal may wait for those of all nodes: 0.15 s of CPU."""
 TURNS_WITHIN_MS = 2_500
-"""Time before the earliest queued tick from which teams take turns: half of the default look-ahead."""
+"""Time before a tick from which it is urgent, and teams take turns: half of the default look-ahead."""
 RUN_COST_S = 0.000_05
 """Seconds of computation that use up as much of a team's turn as creating one run."""
 RECHECK_EACH_MS = 2
@@ -201,10 +202,11 @@ class Ticker:
         return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more)
 
     def _has_tick_to_fire(self) -> bool:
+        return self._queue.can_take(self._firing_until_ms())
+
+    def _firing_until_ms(self) -> float:
         """Firing a later burst would take most of the CPU from the calls of the one that is due."""
-        if not self._queue:
-            return False
-        return not self.is_yielding or self._queue.earliest().due_ms <= self._look_ahead.horizon_ms
+        return self._look_ahead.horizon_ms if self.is_yielding else inf
 
     def _may_fire(self) -> bool:
         """Count records instead of commands, because a node that is short of CPU time fills less of a Fire per step."""
@@ -292,10 +294,12 @@ class Ticker:
             self._read_to = (self._rewind_ms, 0, "")  # before the first tick at that time
         self._rewind_ms = None
         # The rescan only makes up for lost events and full queues. In a backlog, it mostly reads known ticks.
-        known = min(len(self._queue) + (0 if self._queue.has_overflowed else len(self._pending)), self._scan_rows)
+        known = min(
+            len(self._queue) + (0 if self._queue.urgent.has_overflowed else len(self._pending)), self._scan_rows
+        )
         if now_ms >= self._rescanned_ms + max(self._rescan_every_ms, self._recheck_ms(known)):
             self._rescanned_ms, self._read_to, self._scan_rows = now_ms, None, 0
-            self._queue.has_overflowed = False
+            self._queue.urgent.has_overflowed = False
 
     def _fires(self, now_ms: int, view: ReadView, owned: Mapping[int, int]) -> list[Fire]:
         self._look_ahead.advance(now_ms, view, owned, self.load.extra_delay_s)
@@ -303,6 +307,7 @@ class Ticker:
             self._timed_from_ms = None
             return []
         horizon_ms = self._look_ahead.horizon_ms
+        self._queue.urgent_until_ms = now_ms + TURNS_WITHIN_MS
         if self._pending:
             self._revisit(now_ms, view)
         self._scan(now_ms, horizon_ms, view, owned)
@@ -372,7 +377,7 @@ class Ticker:
             started_s = self._monotonic()
             if started_s >= deadline_s:
                 break
-            tick = self._queue.take(now_ms + TURNS_WITHIN_MS)
+            tick = self._queue.take(self._firing_until_ms())
             if (
                 tick.bucket not in owned
                 or not self._look_ahead.covers(tick.due_ms)

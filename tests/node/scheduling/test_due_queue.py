@@ -1,8 +1,10 @@
 """The order and the limit of the queue of due ticks."""
 
+from math import inf
+
 import pytest
 
-from node.scheduling.due_queue import SCAN_ROWS_MAX, DueQueue, TickQueue
+from node.scheduling.due_queue import TURN_COST, DueQueue, TickQueue
 from statemachine.queries.due_index import DueTick
 
 
@@ -33,22 +35,41 @@ def queue_of(*ticks: tuple[int, str, str]) -> TickQueue:
     return queue
 
 
-@pytest.mark.parametrize(("urgent_until_ms", "order"), [(9, "ABCDE"), (10, "ACBED")])
-def test_teams_take_turns_only_when_the_earliest_tick_is_urgent(urgent_until_ms: int, order: str) -> None:
+def drain(queue: TickQueue, urgent_until_ms: int, *, until_ms: float = inf, cost: float = 1) -> list[DueTick]:
+    queue.urgent_until_ms = urgent_until_ms
+    taken = []
+    while queue.can_take(until_ms):
+        taken.append(queue.take(until_ms))
+        queue.charge(taken[-1].team, cost)
+    return taken
+
+
+@pytest.mark.parametrize(("urgent_until_ms", "order"), [(9, "ABCDE"), (20, "ACBED")])
+def test_teams_take_turns_only_with_urgent_ticks(urgent_until_ms: int, order: str) -> None:
     queue = queue_of((10, "D", "big"), (10, "A", "big"), (10, "B", "big"), (20, "E", "small"), (10, "C", "small"))
-    taken = ""
-    while queue:
-        tick = queue.take(urgent_until_ms)
-        queue.charge(tick.team, float("inf"))
-        taken += tick.job_id
-    assert taken == order
+    assert "".join(tick.job_id for tick in drain(queue, urgent_until_ms, cost=TURN_COST)) == order
 
 
-def test_ticks_that_pass_a_backlog_are_not_kept_in_memory() -> None:
-    queue = queue_of((1, "A", "stuck"))
-    for due_ms in range(10, 3 * SCAN_ROWS_MAX):
-        queue.add(DueTick(due_ms, 0, "B", 1, "other", 0))
-        queue.charge("stuck", float("inf"))
-        assert queue.take(urgent_until_ms=1).due_ms == due_ms
-    assert len(queue._in_order) < 2 * SCAN_ROWS_MAX
-    assert queue.take(urgent_until_ms=0).job_id == "A"
+@pytest.mark.parametrize("early_teams", [1, 200])
+@pytest.mark.parametrize("late_teams", [1, 200])
+def test_the_rest_of_a_burst_and_the_next_burst_get_half_each(late_teams: int, early_teams: int) -> None:
+    late = [(10, f"{number:05}", f"team-{number % late_teams}") for number in range(1_000)]
+    early = [(60_000, f"{number:05}", f"team-{number % early_teams}") for number in range(20_000)]
+    taken = drain(queue_of(*early, *late), 10)
+    assert sum(tick.due_ms == 10 for tick in taken[:2_000]) == 1_000
+    assert sum(tick.due_ms == 10 for tick in taken[1_000:2_000]) > 300
+    assert [tick.job_id for tick in taken if tick.due_ms > 10] == [job_id for _, job_id, _ in early]
+
+
+def test_an_urgent_tick_does_not_release_a_held_burst() -> None:
+    queue = queue_of((10, "A", "t"), (10, "B", "t"), (30, "C", "u"), (60_000, "D", "v"))
+    assert "".join(tick.job_id for tick in drain(queue, 10, until_ms=50)) == "ACB"
+    assert len(queue) == 1
+
+
+def test_a_queue_that_one_team_has_filled_takes_the_tick_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.scheduling.due_queue.TEAM_TICKS_MAX", 2)
+    ticks = [*((10, job_id, "big") for job_id in "ABCDEF"), (11, "S", "small")]
+    queue = queue_of(*ticks, *ticks)
+    assert (len(queue), queue.urgent.has_overflowed) == (5, True)
+    assert "S" in [tick.job_id for tick in drain(queue, 11, cost=TURN_COST)[:2]]
