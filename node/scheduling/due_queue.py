@@ -100,6 +100,10 @@ class TickQueue:
     def __len__(self) -> int:
         return len(self.urgent) + len(self._early)
 
+    @property
+    def early_count(self) -> int:
+        return len(self._early)
+
     def add(self, tick: DueTick) -> None:
         """Queue a tick, ignoring duplicates. Past a limit it counts as urgent, so that its team's limit applies."""
         if tick in self._is_early or tick in self.urgent:

@@ -344,13 +344,14 @@ class Ticker:
         """Queue this node's ticks from the next rows of the earliest open burst that has unread ones."""
         bursts, was_reading, self._is_reading_burst = self._look_ahead.bursts, self._is_reading_burst, False
         cursors = self._burst_cursors = {at_ms: one for at_ms, one in self._burst_cursors.items() if at_ms in bursts}
-        is_low = len(self._queue) <= FIRES_MAX * FIRE_RECORDS_MAX
+        queued = self._queue.early_count  # A backlog must not keep bursts from being read.
+        is_low = queued <= FIRES_MAX * FIRE_RECORDS_MAX
         for second_ms, probed_ms in bursts.items():
             place, read_for_ms = cursors.get(second_ms, (None, None))
             if place is None and read_for_ms is not None and (read_for_ms == probed_ms or not is_low):
                 continue
             # A burst that has just opened may be due before those in the queue. Reading stops before any overflows.
-            if is_low or read_for_ms is None or (was_reading and len(self._queue) + SCAN_ROWS_MAX < TEAM_TICKS_MAX):
+            if is_low or read_for_ms is None or (was_reading and queued + SCAN_ROWS_MAX < TEAM_TICKS_MAX):
                 ticks = self._queue_rows(view, second_ms + 999, place or end_of(second_ms - 1), owned)
                 cursors[second_ms] = (ticks[-1][:3] if len(ticks) == SCAN_ROWS_MAX else None, probed_ms)
                 self._is_reading_burst = True
