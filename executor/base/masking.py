@@ -11,9 +11,9 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from io import BytesIO
-from itertools import chain, groupby, islice, zip_longest
-from os.path import commonprefix
-from typing import AnyStr, ClassVar
+from itertools import chain, compress, count, groupby, islice, zip_longest
+from operator import ne
+from typing import ClassVar
 from urllib.parse import quote
 from weakref import WeakValueDictionary
 
@@ -225,8 +225,9 @@ class MaskedOutput:
         self._output.write(bytes(result))
 
 
-def _prefix_length[AnyStr: (bytes, str)](first: AnyStr, second: AnyStr) -> int:
-    return len(commonprefix([first, second]))  # noqa: RUF071  (not paths)
+def _prefix_length[Text: (bytes, str)](first: Text, second: Text) -> int:
+    differences = compress(count(), map(ne, first, second, strict=False))
+    return next(differences, min(len(first), len(second)))
 
 
 def _encodings(value: str) -> Iterator[str]:
