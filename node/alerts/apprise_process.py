@@ -77,7 +77,8 @@ def confine(node: socket.socket, failures: Failures) -> None:
     import urllib3.util.connection
 
     def connect(address: Any, *_: Any, **__: Any) -> socket.socket:
-        node.send(msgspec.msgpack.encode(Connect(address[0].strip("[]"), int(address[1]))))
+        host = str.strip(address[0], "[]")  # Apprise passes a subclass of str, which msgspec does not encode.
+        node.send(msgspec.msgpack.encode(Connect(host, int(address[1]))))
         connection = socket.socket(fileno=socket.recv_fds(node, 1, 1)[1][0])
         connection.settimeout(TIMEOUT_S)
         return connection
