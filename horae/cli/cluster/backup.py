@@ -1,24 +1,21 @@
 """`horae cluster backup`, `verify-backup`, `restore` and `forget-history`."""
 
 import tempfile
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
-from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.cluster.offline import store_errors
 from horae.cli.support.api import CommandFailed, call, client_options
 from horae.cli.support.connection import read_secret_file
 from horae.cli.support.contexts import toml_scalar
 from horae.cli.support.options import FILE
 from horae.cli.support.output import Json, fields, format_time, output_option, sanitize, show
-from horae_sdk.errors import ClientError
 from node.base.wording import plural
 
 if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
     from node.service.backups.format import BackupHeader, ReadHistory
     from statemachine.model.history_files import HistoryFile
 
@@ -54,27 +51,31 @@ def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, out
       horae cluster backup horae-$(date +%F).backup
       horae cluster backup horae.backup --data-dir /var/lib/horae/data
     """
+    from horae.cli.cluster.backup_sources import copy_stopped_node, download
+    from node.base.s3 import StoreError
     from node.service.backups.format import BadBackup, check
     from node.service.backups.stores import create_private, publish
 
     partial = file.with_name(f".{file.name}.partial")
+    history_parent = None if no_history else file.parent
     try:
         _check_replaceable(file)
         partial.unlink(missing_ok=True)
         with create_private(partial) as opened:
             try:
                 if data_dir is None:
-                    call(server, lambda client: _download(client.backup(), opened))
+                    left_out = call(server, lambda client: download(client, opened, partial, history_parent))
                 else:
-                    _copy_stopped_node(data_dir, opened)
+                    left_out = copy_stopped_node(data_dir, opened, partial, history_parent)
                 opened.flush()
                 header = check(partial)
-                left_out = None if no_history else _copy_history(header, file.parent, data_dir, server)
                 publish(opened, partial, file)
             finally:
                 partial.unlink(missing_ok=True)
     except BadBackup as error:
         raise CommandFailed(f"The downloaded backup is incomplete or corrupt: {error}") from None
+    except StoreError as error:
+        raise CommandFailed(f"The backup was not written: {error}. Retry, or pass --no-history.") from None
     except OSError as error:
         raise CommandFailed(f"Cannot write {file}: {error.strerror or error}") from None
     size = file.stat().st_size
@@ -106,65 +107,6 @@ def _check_replaceable(file: Path) -> None:
     with suppress(FileNotFoundError), file.open("rb") as existing:
         if existing.read(len(MAGIC)) not in (b"", MAGIC):
             raise CommandFailed(f"{file} exists and is not a backup, so it was not replaced. Choose another file.")
-
-
-def _copy_history(header: BackupHeader, parent: Path, data_dir: Path | None, server: str) -> str | None:
-    import asyncio
-
-    from node.archive.folder import FOLDER_NAME
-    from node.base.s3 import StoreError
-    from node.service.backups.format import history_folder_of
-    from node.service.backups.history import copy_history
-    from node.service.backups.stores import FolderBackupStore
-
-    target = FolderBackupStore(parent / history_folder_of(header.cluster_id))
-
-    async def read_local(file: HistoryFile) -> AsyncIterator[bytes]:
-        for part in FolderBackupStore(Path(data_dir or "", FOLDER_NAME)).read(file.path):
-            yield part
-
-    async def download(client: AsyncClient) -> str | None:
-        async def read(file: HistoryFile) -> AsyncIterator[bytes]:
-            streams.push_async_callback((parts := client.history_file(file.name)).aclose)
-            try:
-                async for part in parts:
-                    yield part
-            except ClientError as error:
-                raise StoreError(str(error)) from None
-
-        async with AsyncExitStack() as streams:
-            return await copy_history(header.history, target, read)
-
-    try:
-        if data_dir is not None:
-            return asyncio.run(copy_history(header.history, target, read_local))
-        return call(server, download) if header.history else None
-    except StoreError as error:
-        raise CommandFailed(f"The backup was not written: {error}. Retry, or pass --no-history.") from None
-
-
-async def _download(parts: AsyncGenerator[bytes], file: BinaryIO) -> None:
-    async with aclosing(parts):
-        async for part in parts:
-            file.write(part)
-
-
-def _copy_stopped_node(data_dir: Path, file: BinaryIO) -> None:
-    from node.base.clock import SystemClock
-    from node.service.backups.offline import reading_backup
-
-    with store_errors(f"Cannot back up {data_dir}"), reading_backup(data_dir, SystemClock()) as (position, parts):
-        for part in parts:
-            try:
-                file.write(part)
-            except OSError as error:  # Otherwise it would be blamed on the data directory's disk.
-                raise CommandFailed(f"Cannot write the backup: {error.strerror or error}") from None
-    if unapplied := position.last_index - position.applied_index:
-        click.echo(
-            f"Warning: the backup omits {plural(unapplied, 'log entry', 'log entries')} that the node had not applied "
-            "yet. `horae cluster recover` keeps them.",
-            err=True,
-        )
 
 
 @click.command("verify-backup")

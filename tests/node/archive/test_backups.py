@@ -13,6 +13,7 @@ from horae.cli.cluster.group import cluster
 from node.archive.folder import ArchiveFolder
 from node.archive.store import open_archive_bucket
 from node.explain.member import check_dependencies
+from node.service.backups.format import Backups
 from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
 from node.service.backups.stores import FolderBackupStore
 from tests.support.httpapi.backend import Backend
@@ -67,6 +68,31 @@ async def test_manual_backup_is_verified_and_restored_with_its_history(
     shutil.rmtree(copy.parent)
     assert "--no-history" in (await run_cli("restore", backup, "--data-dir", tmp_path / "other")).output
     assert (await run_cli("restore", backup, "--data-dir", tmp_path / "other", "--no-history")).exit_code == 0
+
+
+@pytest.mark.parametrize("part_bytes", [7, 2**20])
+async def test_a_file_that_leaves_the_archive_during_a_manual_backup_is_kept(
+    backend: Backend, api: TestClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, part_bytes: int
+) -> None:
+    stream = Backups.stream
+
+    async def slow_stream(*arguments):
+        header, *rest = [part async for part in stream(*arguments)]
+        for start in range(0, len(header), part_bytes):
+            yield header[start : start + part_bytes]
+        async with asyncio.timeout(30):
+            while file.name not in copies_in(tmp_path):  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        advance([backend], 3 * DAY_MS)
+        await archive_of(backend).archiver.maintain()
+        yield b"".join(rest)
+
+    await archive_runs(backend, keep_days=2)
+    [file] = files_of(backend)
+    monkeypatch.setattr(Backups, "stream", slow_stream)
+    result = await run_cli("backup", tmp_path / "a.backup", "--server", api.make_url("/"))
+    assert (result.exit_code, files_of(backend)) == (0, []), result.output
+    assert (await run_cli("verify-backup", tmp_path / "a.backup")).exit_code == 0
 
 
 @pytest.mark.slow
