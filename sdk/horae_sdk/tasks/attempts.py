@@ -62,7 +62,10 @@ class Attempt:
             timeout.cancel()
             self._is_calling = False
             self._set_deadlines()
-        return report | (self._cause or {"outcome": "lost"}) if report["outcome"] == STOPPED else report
+        if report["outcome"] != STOPPED:
+            return report
+        # The worker did not stop it. If that counted as a lost attempt, a crash would repeat without using a retry.
+        return {"detail": "The task was interrupted by a signal."} | report | (self._cause or {"outcome": "failed"})
 
     def renew(self, leased_s: float) -> None:
         """Record that the lease started again no earlier than `leased_s`, on the monotonic clock."""

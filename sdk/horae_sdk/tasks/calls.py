@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import sys
 import traceback
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -90,6 +91,8 @@ class Call:
         """Log the function's exception, for the application's own log and its error tracker."""
         if self._error is not None and not self._run.stop.is_set():
             log.error("Task %s failed in run %s", self._task.name, self._run.run_id, exc_info=self._error)
+            if sentry := sys.modules.get("sentry_sdk"):  # Since version 3, Sentry makes no event of a logged error.
+                sentry.capture_exception(self._error, tags={"horae.task": self._task.name})
 
     def exit_status(self) -> int:
         """Return the status of a process that ends with this call, and log an exception other than `sys.exit(n)`."""

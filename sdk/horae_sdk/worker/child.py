@@ -1,6 +1,7 @@
 """A child process, which calls one function at a time in its main thread.
 
-It exchanges lines of JSON with the supervisor: an empty line when it is ready, and then a report for each assignment.
+It exchanges lines of JSON with the supervisor: an empty line when it is ready, and then, for each assignment, a report
+and its size in memory.
 """
 
 import asyncio
@@ -17,6 +18,7 @@ import msgspec
 
 from horae_sdk.tasks.calls import Call
 from horae_sdk.worker.loading import load
+from horae_sdk.worker.wear import memory_mib
 
 INTERRUPT = signal.SIGINT
 
@@ -31,6 +33,16 @@ def _flushed(stream: TextIO, descriptor: int) -> TextIO:
         stream.flush()
         return stream
     return open(descriptor, "w", buffering=1, errors="backslashreplace", closefd=False)
+
+
+async def _readable(channel: socket.socket) -> None:
+    """Wait for the supervisor. The loop runs meanwhile, or a pool would not notice that its connections have closed."""
+    loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(channel, is_readable.set)
+    try:
+        await is_readable.wait()
+    finally:
+        loop.remove_reader(channel)
 
 
 def main(locator: str, descriptor: int) -> None:
@@ -53,7 +65,10 @@ def main(locator: str, descriptor: int) -> None:
     with socket.socket(fileno=descriptor) as channel, closing(asyncio.Runner()) as runner, suppress(Stopped, OSError):
         channel.sendall(b"\n")
         lines = channel.makefile("rb")
-        for line in lines:
+        while True:
+            runner.run(_readable(channel))
+            if not (line := lines.readline()):
+                break
             assignment = msgspec.json.decode(line)
             call = Call(tasks.declared[assignment["task"]], assignment, tasks.around_run)
             report = copy_context().run(call.run, runner)
@@ -61,7 +76,7 @@ def main(locator: str, descriptor: int) -> None:
             sys.stdout, sys.stderr = _flushed(sys.stdout, 1), _flushed(sys.stderr, 2)
             if os.getpid() != pid:  # The function has forked. The copy must neither report nor take the next run.
                 os._exit(ended.exit_status())  # noqa: TID251 - cleanup would break the event loop that both share
-            channel.sendall(msgspec.json.encode(report) + b"\n")
+            channel.sendall(msgspec.json.encode([report, memory_mib()]) + b"\n")
             if "output" in report:  # The report has the traceback, so log it after the supervisor has cut the output.
                 lines.readline()
                 ended.log_failure()

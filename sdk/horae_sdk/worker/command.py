@@ -13,6 +13,7 @@ from horae_sdk.tasks.supervisor import CONCURRENCY, GRACE_S, Supervisor, check_l
 from horae_sdk.worker.loading import load
 from horae_sdk.worker.output import never_blocking
 from horae_sdk.worker.processes import ProcessSlot, start_watchdog
+from horae_sdk.worker.wear import GROWTH_MIB, WearLimits
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -22,6 +23,9 @@ def add_arguments(parser: ArgumentParser) -> None:
     grace = "time for running tasks to finish after SIGTERM (default: %(default)g)"
     add("--grace", type=float, default=GRACE_S, metavar="SECONDS", help=grace)
     add("--task", action="append", metavar="NAME", help="run only this task; can be repeated")
+    growth = "replace a child that has grown this much since its first run; 0 for never (default: %(default)s)"
+    add("--max-growth", type=int, default=GROWTH_MIB, metavar="MIB", help=growth)
+    add("--max-runs", type=int, default=0, metavar="N", help="replace a child after this many runs (default: never)")
 
 
 def run(locator: str, options: Mapping[str, Any]) -> None:
@@ -29,17 +33,20 @@ def run(locator: str, options: Mapping[str, Any]) -> None:
     if os.name != "posix":
         raise BadArgument("The worker command needs Linux or macOS. On Windows, use WSL or Tasks.lifespan.")
     check_limits(options["concurrency"], options["grace"])
+    limits = WearLimits(growth_mib=options["max_growth"], runs=options["max_runs"])
     tasks = load(locator)
     release, names = Release(tasks.jobs, tasks.declared), options.get("task") or list(tasks.declared)
     if unknown := set(names) - tasks.declared.keys():
         raise BadArgument(f"--task: there is no task {min(unknown)}. Use one of {', '.join(sorted(tasks.declared))}.")
     with never_blocking(1), never_blocking(2):
-        asyncio.run(_work(locator, release, names, options["concurrency"], options["grace"]))
+        asyncio.run(_work(locator, release, names, options["concurrency"], options["grace"], limits))
 
 
-async def _work(locator: str, release: Release, names: Sequence[str], concurrency: int, grace_s: float) -> None:
+async def _work(
+    locator: str, release: Release, names: Sequence[str], concurrency: int, grace_s: float, limits: WearLimits
+) -> None:
     guard = await start_watchdog()
-    slots = [ProcessSlot(locator, guard) for _ in range(concurrency)]
+    slots = [ProcessSlot(locator, guard, limits) for _ in range(concurrency)]
     supervisor = Supervisor(release, names, slots, grace_s)
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, supervisor.stop)

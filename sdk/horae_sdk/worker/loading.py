@@ -7,6 +7,7 @@ from annotationlib import Format
 
 from horae_sdk.errors import BadArgument
 from horae_sdk.tasks.app import Tasks
+from horae_sdk.tasks.jobs import log
 
 
 def load(locator: str) -> Tasks:
@@ -29,6 +30,18 @@ def load(locator: str) -> Tasks:
         found = found()
     if not isinstance(found, Tasks):
         raise BadArgument(f"{locator} must be a Tasks object, or a function without parameters that returns one.")
-    # This has no effect if the application has configured logging.
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    _show_own_log()
     return found
+
+
+def _show_own_log() -> None:
+    """Print the worker's messages, unless the application has configured logging.
+
+    Other loggers are left alone. At the level INFO, HTTP clients log URLs, whose keys would end up in a run's log.
+    """
+    if not log.hasHandlers():
+        handler = logging.StreamHandler()
+        handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
+        log.addHandler(handler)
+        log.setLevel(log.level or logging.INFO)
+        log.propagate = False  # A task may configure logging later.

@@ -17,6 +17,7 @@ from horae_sdk.tasks.calls import STOPPED, Assignment, Output, Report
 from horae_sdk.tasks.jobs import log
 from horae_sdk.worker import watchdog
 from horae_sdk.worker.child import INTERRUPT
+from horae_sdk.worker.wear import Wear, WearLimits
 
 MESSAGE_BYTES_MAX = 2**20
 PIPE_BYTES = 2**16
@@ -31,17 +32,22 @@ async def start_watchdog() -> Process:
 
 
 class ProcessSlot:
-    """A `Slot` whose child is reused until it is interrupted or exits."""
+    """A `Slot` whose child is reused until it is interrupted, is worn or exits."""
 
-    def __init__(self, locator: str, guard: Process) -> None:
+    def __init__(self, locator: str, guard: Process, limits: WearLimits) -> None:
         self._locator = locator
         self._guard = guard
+        self._limits = limits
+        self._wear = Wear(limits)
         self._process: Process | None = None
         self._output = Output()
         self._deadline_s: float | None = None
         self._is_interrupted = False
 
     async def prepare(self) -> bool:
+        if self._process is not None and (reason := self._wear.reason_to_replace()):
+            log.info("Replacing child process %d, because %s", self._process.pid, reason)
+            await self.close()
         if self._process is not None:
             return True
         try:
@@ -60,7 +66,8 @@ class ProcessSlot:
         self._writer.write(msgspec.json.encode(assignment) + b"\n")
         report: Report
         if line := await self._receive():
-            report = msgspec.json.decode(line)
+            report, size_mib = msgspec.json.decode(line)
+            self._wear.note_run(size_mib)
         else:
             report = {"outcome": STOPPED, "detail": f"The task's process {await self._end(0)}."}
             log.warning("%s, run %s: %s", assignment["job_name"], assignment["run_id"], report["detail"])
@@ -116,6 +123,7 @@ class ProcessSlot:
             os.close(sink)
             theirs.close()
         self._deadline_s, self._is_interrupted = None, False
+        self._wear = Wear(self._limits)
         self._tell_watchdog(f"{self._process.pid} {math.inf}")
         os.set_blocking(self._pipe, False)
         asyncio.get_running_loop().add_reader(self._pipe, self._read_output)

@@ -9,15 +9,14 @@ import time
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from horae_sdk.__main__ import main
-from horae_sdk.tasks.attempts import Attempt
 from horae_sdk.worker import output
-from horae_sdk.worker.processes import ProcessSlot, start_watchdog
+from horae_sdk.worker.processes import ProcessSlot
 from tests.support.applications import eventually
+from tests.support.task_slots import attempt, child_slot
 from tests.support.worker_tasks import is_held
 
 LOCATOR = "tests.support.worker_tasks:tasks"
@@ -26,17 +25,8 @@ WAIT_S = 20
 
 @pytest.fixture
 async def slot() -> AsyncIterator[ProcessSlot]:
-    guard = await start_watchdog()
-    yield (slot := ProcessSlot(LOCATOR, guard))
-    await slot.close()
-    guard.stdin.close()
-    await guard.wait()
-
-
-def attempt(slot: ProcessSlot, task: str, args: dict[str, Any] | None = None, **fields: Any) -> Attempt:
-    run = {"run_id": "r", "fence_token": 1, "attempt": 1, "due_at": "2030-01-01T00:00:00Z", "job_name": task}
-    limits = {"timeout_s": 60, "kill_grace_s": 60, "lease_s": 60, "holds_lock": False}
-    return Attempt(run | limits | {"task": task, "args": args} | fields, slot, time.monotonic())
+    async with child_slot(LOCATOR) as created:
+        yield created
 
 
 async def printed(capsys: pytest.CaptureFixture[bytes], text: bytes) -> None:
@@ -58,7 +48,7 @@ async def test_child_is_reused_and_each_run_gets_its_own_output(slot: ProcessSlo
     without_lease = attempt(slot, "loop_id", {"sleep_s": 0.05}, lease_s=0)
     assert await without_lease.run() == await attempt(slot, "loop_id").run()
     assert await attempt(slot, "crash").run() == {
-        "outcome": "lost",
+        "outcome": "failed",
         "detail": "The task's process was killed by signal 9.",
     }
     timed_out = await attempt(slot, "loop_id", {"sleep_s": 60}, timeout_s=0.1).run()
@@ -89,6 +79,7 @@ async def test_lock_holder_is_killed_at_the_end_of_its_lease_while_the_superviso
         (f"{LOCATOR} --task missing", "one of crash"),
         (f"{LOCATOR} --concurrency 0", "concurrency"),
         (f"{LOCATOR} --grace nan", "grace"),
+        (f"{LOCATOR} --max-runs -1", "max-runs"),
     ],
 )
 def test_command_explains_bad_arguments(arguments: str, named: str) -> None:
