@@ -4,6 +4,7 @@ The process detaches from the node and forks. The child is the supervisor. The p
 what it left behind. Both must import everything at start-up: pip replaces the files of a running supervisor.
 """
 
+import array  # noqa: F401  (socket.send_fds loads it on first use otherwise)
 import asyncio
 import contextlib
 import encodings.idna  # noqa: F401  (loaded on first use otherwise)

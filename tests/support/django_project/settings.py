@@ -1,6 +1,8 @@
 """The project's settings. The test sets PROJECT_FOLDER."""
 
+import logging
 import os
+import sys
 
 INSTALLED_APPS = ["horae_sdk.django", "tests.support.django_project"]
 HORAE = {"name": "project", "deadline_s": 3}
@@ -16,3 +18,5 @@ DATABASES = {
 }
 TIME_ZONE = "UTC"
 LOGGING_CONFIG = None
+logging.getLogger("django.tasks").setLevel(logging.INFO)
+logging.getLogger("django.tasks").addHandler(logging.StreamHandler(sys.__stderr__))
