@@ -93,6 +93,7 @@ nav:
           - reference/api.md
           - reference/grpc.md
           - reference/python-client.md
+          - reference/tasks.md
       - Cluster:
           - reference/config.md
           - reference/metrics.md

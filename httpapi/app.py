@@ -36,6 +36,7 @@ from httpapi.routes import (
     runs,
     schedules,
     secrets,
+    tasks,
     teams,
     ui,
 )
@@ -55,6 +56,7 @@ ROUTE_TABLES = (
     teams.route,
     groups.route,
     applications.route,
+    tasks.route,
     notifications.route,
     changes.route,
     access_routes.route,

@@ -48,6 +48,7 @@ from node.service.search.history import RunHistory
 from node.service.search.verification import Verification
 from node.service.secrets import Secrets
 from node.service.tasks.applications import Applications
+from node.service.tasks.controls import TaskControls
 from node.service.tasks.polls import Polls
 from node.service.teams import Teams
 from node.service.tokens import Tokens
@@ -174,6 +175,7 @@ def compose(
     service = Scheduler(
         jobs=jobs,
         applications=Applications(shared, jobs=jobs, history=history),
+        tasks=TaskControls(shared, jobs=jobs),
         polls=Polls(shared, logs=logs),
         dry_runs=DryRuns(shared, history=history),
         runs=Runs(shared, history=history, logs=logs, secrets=TargetSecrets(deps.reader, cipher)),

@@ -80,6 +80,7 @@ from statemachine.store.keys import U64
 from statemachine.store.tables import APPLIED_KEY, Tables, create_state, read_applied_index
 from statemachine.store.version_history import check_state, read_version, write_version
 from statemachine.tasks.applications import delete_application, register_release
+from statemachine.tasks.pauses import pause_task, resume_task
 from statemachine.tasks.poll import poll_tasks
 
 # Not the decoder's message: it may differ between library versions, and replies are part of the state.
@@ -133,6 +134,8 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.Complete: complete,
     c.PollTasks: poll_tasks,
     c.RegisterRelease: register_release,
+    c.PauseTask: pause_task,
+    c.ResumeTask: resume_task,
     c.DeleteApplication: delete_application,
     c.CancelRun: cancel_run,
     c.Deadline: deadline,

@@ -15,7 +15,9 @@ PAGES = sorted(
 )
 INDEX = ROOT / "docs" / "README.md"
 WORDS_MAX = 45_000
-GENERATED_PAGES = {ROOT / "docs/reference" / name for name in ("cli.md", "config.md", "jobs.md", "metrics.md")}
+GENERATED_PAGES = {
+    ROOT / "docs/reference" / name for name in ("cli.md", "config.md", "jobs.md", "metrics.md", "tasks.md")
+}
 GENERATED_PART = re.compile(r"<!-- Generated from .*?<!-- End of the generated part. -->", re.DOTALL)
 LINK = re.compile(r"\[[^\]]*\]\((?!https?:)(?P<path>[^)#]*)(?:#(?P<anchor>[^)]+))?\)")
 

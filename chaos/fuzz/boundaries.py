@@ -86,6 +86,18 @@ def _resumes(draw: Draw) -> Iterator[Step]:
         yield Step(18, "POST", f"/v1/jobs/{{{name}}}:resume")
 
 
+def _moves(draw: Draw) -> Iterator[Step]:
+    """Move one-off jobs again and again: during a call, and behind a quota, where `rival` must stay behind."""
+    yield _job("moved", args={"takes_s": draw.pick(7, 9)}, overlap_policy=draw.pick("allow", "skip"))
+    yield Step(START_S, "PUT", "/v1/teams/keys", {"max_concurrent": 1})
+    yield _job("blocker", team="keys", run_at=_at(7), args={"takes_s": 10})
+    yield _job("debounced", team="keys", args={"takes_s": 2})
+    yield _job("rival", team="keys", run_at=_at(9), args={"takes_s": 2})
+    for at_s in (10, 12):
+        for name in ("moved", "debounced"):
+            yield Step(at_s, "PATCH", f"/v1/jobs/{{{name}}}", {"run_at": _at(at_s + draw.pick(0, 1))})
+
+
 def _overlaps(draw: Draw) -> Iterator[Step]:
     for policy in get_args(OverlapPolicy):
         yield _job(policy, **_every(2, 8, 12), overlap_policy=policy, args={"takes_s": draw.pick(4.5, 5.5)})
@@ -205,4 +217,5 @@ GROUPS: tuple[Callable[[Draw], Iterator[Step]], ...] = (
     _timed_pauses,
     _waits,
     _resumes,
+    _moves,
 )

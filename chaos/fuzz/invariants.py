@@ -113,10 +113,11 @@ def check_tasks(driver: Driver, runs: dict[str, Run]) -> None:
     targets = {job_id: job.target for job_id, job in jobs.items() if isinstance(job.target, TaskTarget)}
     of_tasks = list(filter(is_task_run, runs.values()))
     assert not any(map(is_held, of_tasks))
+    other_queues = (WaitsFor.GROUP, WaitsFor.DESTINATION)
     queued = [
         run
         for run in of_tasks
-        if run.state is RunState.QUEUED and not (run.parked or run.waits_for is WaitsFor.GROUP or run.fan_out)
+        if run.state is RunState.QUEUED and not (run.parked or run.waits_for in other_queues or run.fan_out)
     ]
     assert set(driver.table("task_queue")) == set(map(task_queue_key, queued))
     for run in queued:

@@ -184,7 +184,7 @@ class _DeadRuns(_Service):
         body, headers = await self._http.request("GET", "/v1/dead-run-groups")
         items = [DeadGroup("", item["job_id"], "", 0, 0, 0, item["sample_run_id"], "") for item in body["items"]]
         page = Page(items=items, next_cursor=None, read=_read(headers))
-        return DeadGroups(page=page, job_names={}, deleted_job_ids=frozenset(), total=0, as_of=body["as_of"])
+        return DeadGroups(page=page, job_names={}, deleted_job_ids=frozenset(), tasks={}, total=0, as_of=body["as_of"])
 
     async def dismiss(self, run_id: str) -> None:
         await self._http.request("POST", f"/v1/runs/{run_id}:dismiss", body={})

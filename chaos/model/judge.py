@@ -20,6 +20,7 @@ RULES: dict[Rule, str] = {
     overlap.runs_stay_within_the_limit: "concurrency-limits",
     overlap.overlapping_ticks_are_skipped: "concurrency-limits",
     overlap.overlapped_calls_are_replaced: "concurrency-limits",
+    overlap.a_key_runs_once_at_a_time: "concurrency-limits",
     overdue.displaced_runs_do_not_start: "no-silent-skips",
     missed.missed_ticks_follow_their_policy: "no-silent-skips",
     missed.missed_ticks_catch_up_in_order: "concurrency-limits",

@@ -5,6 +5,7 @@ only the latest forbids a start.
 """
 
 from collections.abc import Iterator
+from math import inf
 from operator import attrgetter
 
 from chaos.history.allowances import MAINTENANCE_S, ROUNDING_S
@@ -92,7 +93,23 @@ def place(job: Job, life: Lifetime) -> Span:
         is_unchanged = len(job.timeline.during(one.due_s, life.start_s)) == 1
         if heirs == [heir] and is_unchanged and one.has_given_way and not one.attempts:
             heir, latest_s = one, job.due(one).latest_s
-    return Span(earliest_s, latest_s)
+    moved = _place_before_move(job, life)
+    return Span(min(earliest_s, moved.earliest_s), min(latest_s, moved.latest_s))
+
+
+def _place_before_move(job: Job, life: Lifetime) -> Span:
+    """Rule: a moved one-off "keeps its place in line", if the run of its old time was still waiting."""
+    tick = job.ticks.by_time.get(life.run.due_ms) if job.belongs_to_a_tick(life) else None
+    if tick is None or "run_at" not in tick.kinds:
+        return Span(inf, inf)
+    earlier = sorted(
+        (one for one in job.ticks.by_time.values() if one.moved_s < tick.moved_s), key=lambda one: one.moved_s
+    )
+    earliest_s = min((job.history.seconds(one.at_ms) for one in earlier), default=inf)
+    is_only_moved = len(job.timeline.during(0.0, life.start_s)) == len(earlier) + 1
+    was_never_taken = not any(one.attempts for one in job.rivals(life))
+    has_waited = bool(earlier) and earlier[0].due.latest_s + job.step_s < earlier[0].moved_s
+    return Span(earliest_s, earlier[0].due.latest_s if is_only_moved and was_never_taken and has_waited else inf)
 
 
 def _has_left_its_place(life: Lifetime) -> bool:

@@ -47,7 +47,30 @@ def may_be_queued(job: Job, life: Lifetime) -> Periods:
             blocking = (when for one, when in active.items() if is_missed or _may_be_missed(job, one))
             queued |= during(version.start.earliest_s) & union(blocking)
     catching_up = (when for one, when in active.items() if _may_catch_up(job, one))
-    return (queued | union(catching_up) | _behind_queued_requests(job, life)) - life.claimed
+    queued |= union(catching_up) | _behind_queued_requests(job, life)
+    if any(_was_moved_to(job, one, life) for one in active):  # It then waits for every run, as with `queue_all`.
+        queued |= union(active.values())
+    return queued - life.claimed
+
+
+def _was_moved_to(job: Job, earlier: Lifetime, life: Lifetime) -> bool:
+    """Return whether both are runs of a one-off job, and the time of the second has replaced that of the first."""
+    old, new = (job.ticks.by_time.get(one.run.due_ms) for one in (earlier, life))
+    if old is None or new is None or not (job.belongs_to_a_tick(earlier) and job.belongs_to_a_tick(life)):
+        return False
+    return "run_at" in new.kinds and old.moved_s < new.moved_s and old.moved_s <= life.created_s
+
+
+def a_key_runs_once_at_a_time(job: Job) -> Iterator[str]:
+    """Rule: the run of a new time "waits until a started attempt has ended", unless the job allows several."""
+    for life in filter(lambda one: one.is_called, job.runs):
+        definitions = job.timeline.definitions(0.0, life.start_s)
+        if any(one.run_at_ms is None or (one.max_concurrent or 1) > 1 or one.all_nodes for one in definitions):
+            continue
+        for earlier in job.peers(life):
+            moved_s = job.ticks.by_time[earlier.run.due_ms].moved_s if _was_moved_to(job, earlier, life) else inf
+            if moved_s < inf and _was_in_a_call(earlier, moved_s, life.start_s + job.step_s):
+                yield f"{life} started at {life.start_s:.3f} s, during the call of {earlier}"
 
 
 def _behind_queued_requests(job: Job, life: Lifetime) -> Periods:
@@ -111,9 +134,10 @@ def runs_stay_within_the_limit(job: Job) -> Iterator[str]:
 
 
 def overlapping_ticks_are_skipped(job: Job) -> Iterator[str]:
-    """With `skip`, a tick that falls due while the limit is used up never runs."""
+    """With `skip`, a tick that falls due while the limit is used up never runs. A moved one-off waits instead."""
     for life in job.runs:
-        if life.is_called and (calling := _calls_in_the_way(job, life, "skip")):
+        calling = _calls_in_the_way(job, life, "skip") if life.is_called else []
+        if calling and not any(_was_moved_to(job, one, life) for one in calling):
             yield f"{life} ran, although {calling[0]} was unfinished when it fell due"
 
 

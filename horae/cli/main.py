@@ -32,13 +32,13 @@ class LazyCommand(NamedTuple):
 
 SECTIONS = {
     "Get started": {
-        "demo": LazyCommand("horae.cli.tools.demo", "Run a local three-node cluster with sample jobs."),
+        "demo": LazyCommand("horae.cli.tools.demo", "Run a local three-node cluster with sample jobs and tasks."),
         "dev": LazyCommand("horae.cli.commands.dev", "Run a single local node for development."),
     },
     "Jobs and runs": {
         "job": LazyCommand("horae.cli.job.group", "Manage jobs."),
         "run": LazyCommand("horae.cli.run.group", "Inspect and manage runs (to start one, use `horae job run`)."),
-        "task": LazyCommand("horae.cli.commands.task", "Inspect applications' tasks and the workers that run them."),
+        "task": LazyCommand("horae.cli.commands.task", "Inspect and control applications' tasks."),
         "schedule": LazyCommand("horae.cli.commands.schedule", "Preview schedule expressions without a server."),
         "backfill": LazyCommand(
             "horae.cli.commands.backfill", "List and cancel backfills (runs for a past time range)."

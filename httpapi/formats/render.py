@@ -22,12 +22,14 @@ from node.service.backfills import BackfillPlan, BackfillView
 from node.service.cluster.pause import ResumePreview
 from node.service.teams import TeamView
 from statemachine.dead.causes import cause_of
+from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import (
     ROLES,
     Attempt,
     AuditEntry,
     Calendar,
     ClusterPause,
+    Job,
     JobStats,
     Run,
     RunKind,
@@ -191,9 +193,10 @@ def effects(result: JobChanged | JobCreated | JobDeleted) -> Json:
     return {"effective": result.effective} | {name: one for name in EFFECTS if (one := getattr(result, name, None))}
 
 
-def warnings(args: Any) -> Json:
-    """Return the warnings about a job that was saved with these `args`, if there are any."""
-    return {"warnings": found} if (found := job_warnings(args)) else {}
+def warnings(job: Job | JobRequest) -> Json:
+    """Return the warnings about a job that was saved, if there are any."""
+    schedule = job.schedule if isinstance(job, JobRequest) else job.expressions
+    return {"warnings": found} if (found := job_warnings(job.args, schedule)) else {}
 
 
 def run_cancelled(cancelled: RunCancelled, job_name: str | None) -> Json:
@@ -217,8 +220,10 @@ def dead_run_groups(groups: DeadGroups) -> Json:
         _fill(
             responses.DeadRunGroupResponse,
             group,
+            application=(target := groups.tasks.get(group.key)) and target.application,
+            task=target and target.task,
             job_name=groups.job_names.get(group.job_id),
-            job_deleted=group.job_id in groups.deleted_job_ids,
+            job_deleted=target is None and group.job_id in groups.deleted_job_ids,
             count=group.runs,
             first_at=rfc3339(group.first_stamp // 1000),
             last_at=rfc3339(group.last_stamp // 1000),

@@ -455,8 +455,10 @@ class RunPageResponse(PageResponse[RunResponse], frozen=True, kw_only=True):
 
 
 class DeadRunGroupResponse(ResponseBody, frozen=True, kw_only=True):
-    """The dead runs of one job that have the same cause."""
+    """The dead runs of one job, or of one task, that have the same cause."""
 
+    application: Annotated[str | None, doc("The application, if the group is that of a task.")]
+    task: Annotated[str | None, doc("The task. The job is then the one that failed last.")]
     job_id: JobId
     job_name: Annotated[str | None, doc("Name of the job.")]
     job_deleted: Annotated[bool, doc("True if the job is deleted, so that its runs cannot be redriven.")]

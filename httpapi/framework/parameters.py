@@ -165,6 +165,11 @@ Paging = Annotated[PageOptions, LIMIT, CURSOR, CONSISTENCY]
 ReadConsistency = Annotated[Consistency, CONSISTENCY]
 TeamFilter = Annotated[str | None, TEAM]
 LabelFilter = Annotated[Labels, LABEL]
+TaskFilter = Annotated[
+    dict[str, Any],
+    text("application", "Only the runs of this application's tasks."),
+    text("task", "With `application`: only the runs of this task."),
+]
 JobIdFilter = Annotated[str | None, JOB_ID]
 StateFilter = Annotated[tuple[RunState, ...], RUN_STATES]
 IfMatch = Annotated[int | None, IF_MATCH]

@@ -91,9 +91,9 @@ async def show_status(
 async def register(api: Scheduler, request: web.Request, application: str) -> web.Response:
     """Register a release of an application.
 
-    Stores its tasks' limits and its schedules, and deletes the application's other schedules. Releases are ordered by
-    their first registration. Nothing changes while a newer one is alive, which means that it was registered or had a
-    worker in the last 90 seconds. The request is safe to retry.
+    Stores its tasks' limits and its schedules, except those of the tasks that a newer live release has. Releases are
+    ordered by their first registration, and are alive for 90 seconds after a registration or a poll. The newest deletes
+    the schedules that no release has registered for two minutes, in which it was alive. The request is safe to retry.
     """
     body = await read_json(request)
     has_schedules = isinstance(body, dict) and isinstance(body.get("schedules"), list)

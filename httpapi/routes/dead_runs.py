@@ -1,6 +1,6 @@
 """Routes of the dead list: the dead runs that nobody has redriven or dismissed."""
 
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Annotated
 
 import msgspec
@@ -24,28 +24,32 @@ from statemachine.model.limits import CAUSE_LENGTH_MAX, STAMP_MAX, TEAM_LENGTH_M
 
 route = Routes(tag="runs")
 
-CAUSE = parameters.text("cause", "Filter by the `cause` of a group. Requires `job_id`.", CAUSE_LENGTH_MAX)
+CAUSE = parameters.text(
+    "cause", "Filter by the `cause` of a group. Requires `job_id` or `application`.", CAUSE_LENGTH_MAX
+)
+BY_TASK = parameters.boolean(
+    "by_task", "Merge the groups of each task's jobs by exception type, among the latest 10,000."
+)
 _AS_OF = "`as_of` from the list of groups. Runs that died after that list was read are not dismissed."
 
 
 class BulkBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A request for the dead runs of a team, a job or a group."""
+    """A request for the dead runs of a team, a job, a group, an application or a task."""
 
     team: Annotated[str | None, doc("Select this team's dead runs.")] = None
     job_id: Annotated[str | None, doc("Select this job's dead runs.")] = None
-    cause: Annotated[str | None, doc("With `job_id`: select only the runs with this cause.")] = None
+    cause: Annotated[str | None, doc("With `job_id` or `application`: select only the runs with this cause.")] = None
+    application: Annotated[str | None, doc("Select only the runs of this application's tasks.")] = None
+    task: Annotated[str | None, doc("With `application`: select only the runs of this task.")] = None
     cursor: Annotated[str | None, doc("`next_cursor` from the previous response.")] = None
 
 
 class RedriveManyBody(BulkBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to redrive the dead runs of a team, a job, a group, an application or a task."""
 
-    application: Annotated[str | None, doc("Select only the runs of this application's tasks.")] = None
-    task: Annotated[str | None, doc("With `application`: select only the runs of this task.")] = None
-
 
 class DismissManyBody(BulkBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A request to dismiss the dead runs of a team, a job or a group."""
+    """A request to dismiss the dead runs of a team, a job, a group, an application or a task."""
 
     as_of: Annotated[int, doc(_AS_OF)]
 
@@ -63,14 +67,16 @@ class DismissBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     scope=scopes.in_handler,
     errors=(404,),
 )
-async def list_groups(api: Scheduler, team: TeamFilter, job_id: JobIdFilter, page: Paging) -> web.Response:
+async def list_groups(
+    api: Scheduler, team: TeamFilter, job_id: JobIdFilter, by_task: Annotated[bool | None, BY_TASK], page: Paging
+) -> web.Response:
     """List dead runs grouped by job and cause.
 
     The group with the latest failure is first, so a group that gains a run moves to the first page. Dismissed runs are
     left out. For a job with `all_nodes`, the groups count node runs.
     """
     where = await _permitted(api, team, job_id, None, page["consistency"])
-    groups = await api.dead_runs.groups(where, **page)
+    groups = await api.dead_runs.groups(where, by_task=bool(by_task), **page)
     return json_response(render.dead_run_groups(groups), headers=read_headers(groups.page.read))
 
 
@@ -82,14 +88,19 @@ async def list_groups(api: Scheduler, team: TeamFilter, job_id: JobIdFilter, pag
     errors=(404, 422),
 )
 async def list_dead(
-    api: Scheduler, team: TeamFilter, job_id: JobIdFilter, cause: Annotated[str | None, CAUSE], page: Paging
+    api: Scheduler,
+    team: TeamFilter,
+    job_id: JobIdFilter,
+    cause: Annotated[str | None, CAUSE],
+    of_task: parameters.TaskFilter,
+    page: Paging,
 ) -> web.Response:
     """List dead runs that have not been dismissed, newest first.
 
     `GET /v1/runs?state=dead` also lists dismissed runs. A page can be short or empty; continue with `next_cursor`.
     """
     where = await _permitted(api, team, job_id, cause, page["consistency"])
-    return run_page_response(api, await api.dead_runs.list(where, **page))
+    return run_page_response(api, await api.dead_runs.list(replace(where, **of_task), **page))
 
 
 @route(
@@ -107,9 +118,7 @@ async def redrive_many(api: Scheduler, body: RedriveManyBody, _key: IdempotencyK
     Handles up to 1,000 runs, newest first, and leaves out dismissed runs. To continue, send the response's
     `next_cursor` as `cursor`.
     """
-    if body.application is not None and body.job_id is None:
-        body = msgspec.structs.replace(body, team=scopes.one_team(body.team))
-    where = asdict(await _selected(api, body)) | {"application": body.application, "task": body.task}
+    where = asdict(await _selected(api, body))
     return json_response(await api.runs.redrive_dead(**where, cursor=body.cursor))
 
 
@@ -142,7 +151,7 @@ async def dismiss(api: Scheduler, run_id: str, body: DismissBody, _key: Idempote
     errors=(404, 409),
 )
 async def dismiss_many(api: Scheduler, body: DismissManyBody, _key: IdempotencyKey) -> web.Response:
-    """Dismiss the dead runs of a team, a job or a group.
+    """Dismiss the dead runs of a team, a job, a group, an application or a task.
 
     To continue, send the response's `next_cursor` as `cursor`. The request is safe to retry.
     """
@@ -155,7 +164,8 @@ async def dismiss_many(api: Scheduler, body: DismissManyBody, _key: IdempotencyK
 async def _selected(api: Scheduler, body: BulkBody) -> DeadFilter:
     if body.team is not None and (error := identifier_error(body.team, TEAM_LENGTH_MAX)) is not None:
         raise Invalid(errors=[FieldError(path="team", message=error)])
-    return await _permitted(api, body.team, body.job_id, body.cause)
+    team = scopes.one_team(body.team) if body.application is not None and body.job_id is None else body.team
+    return replace(await _permitted(api, team, body.job_id, body.cause), application=body.application, task=body.task)
 
 
 async def _permitted(

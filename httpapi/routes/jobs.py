@@ -106,6 +106,9 @@ STATE = parameters.choice("state", "Filter by job state.", JobState)
 HEALTH = parameters.choices("health", "Filter by health. Repeat the parameter or separate values with commas.", HEALTHS)
 TARGET = parameters.choice("target", "Filter by target type.", TargetType)
 FINISHED = parameters.boolean("finished", "Filter by whether a job has no tick left and its last runs have ended.")
+CALLS = parameters.boolean(
+    "calls", "Filter by whether a job is a call of a task: a one-off named APPLICATION.TASK.KEY."
+)
 CALENDAR = parameters.text("calendar", "Filter by a calendar in `exclude_calendars`.")
 SOURCE = parameters.text(
     "source",
@@ -194,7 +197,7 @@ async def create(api: Scheduler, request: web.Request, key: IdempotencyKey) -> w
     body = job_request(await read_json(request))
     created = await api.jobs.create(body, idempotency_key=merge_idempotency_keys(key, body.idempotency_key))
     headers = {"Location": public_path(request, f"/v1/jobs/{created.job_id}")} | etag(created.version)
-    result = render.job_created(created) | render.warnings(body.args)
+    result = render.job_created(created) | render.warnings(body)
     return json_response(result, status=201 if created.created else 200, headers=headers)
 
 
@@ -226,7 +229,7 @@ async def list_jobs(
     text: Annotated[str | None, SEARCH],
     names: Annotated[dict[str, Any], NAME, PREFIX],
     labels: parameters.LabelFilter,
-    filters: Annotated[dict[str, Any], STATE, HEALTH, FINISHED, TARGET, SOURCE, CALENDAR],
+    filters: Annotated[dict[str, Any], STATE, HEALTH, FINISHED, TARGET, CALLS, SOURCE, CALENDAR],
     sort: Annotated[JobSort | None, SORT],
     page: Paging,
 ) -> web.Response:
@@ -622,7 +625,7 @@ async def release(api: Scheduler, job_id: str) -> web.Response:
 def _changed(changed: JobChanged, *, is_saved: bool = False) -> web.Response:
     body = render.job(changed.view) | render.effects(changed)
     if is_saved:
-        body |= render.warnings(changed.view.job.args)
+        body |= render.warnings(changed.view.job)
     return json_response(body, status=201 if changed.created else 200, headers=etag(changed.view.job.version))
 
 

@@ -25,6 +25,7 @@ from node.interface.responses import (
     UnavailableDestinationResponse,
     VerificationResponse,
 )
+from node.interface.tasks import UnhealthyTaskResponse
 from node.service.overview import OVERVIEW_LISTED_MAX, Period
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc
@@ -67,6 +68,10 @@ class OverviewResponse(ResponseBody, frozen=True, kw_only=True):
     team: TeamOrAll
     jobs: Annotated[JobCountsResponse, doc("Number of jobs by health.")]
     unhealthy_jobs: Annotated[list[JobResponse], doc("Up to 10 each of the failing, late and quarantined jobs.")]
+    unhealthy_tasks: Annotated[
+        list[UnhealthyTaskResponse],
+        doc("Failing and late calls by task. `jobs` counts them, and `unhealthy_jobs` omits them."),
+    ]
     running: Annotated[Count, doc("Runs in the state `running`.")]
     has_more_running: Annotated[bool, doc("True if there were too many runs to count them all.")]
     running_runs: Annotated[list[RunResponse], doc("Up to 10 of the counted runs, longest running first.")]
@@ -138,7 +143,7 @@ async def overview(
     unhealthy: dict[str, JobView] = {}
     for health in ("failing", "late", "quarantined"):
         if view.jobs_by_health[health]:
-            where = JobFilter(team=team, health=(health,))
+            where = JobFilter(team=team, health=(health,), calls=None if health == "quarantined" else False)
             limit = OVERVIEW_LISTED_MAX * (20 if view.unavailable_destinations else 1)  # Look past an outage's jobs.
             page = await api.jobs.list(where=where, limit=limit, consistency="local")
             others = [item for item in page.items if not view.accounts_for(item)]
@@ -148,6 +153,7 @@ async def overview(
         "team": team,
         "jobs": {"total": view.jobs, **{str(health): count for health, count in view.jobs_by_health.items()}},
         "unhealthy_jobs": [render.job(item) for item in unhealthy.values()],
+        "unhealthy_tasks": view.unhealthy_tasks,
         "running": view.running,
         "has_more_running": view.has_more_running,
         "running_runs": [render.run(run, names.get(run.job_id)) for run in view.longest_running],

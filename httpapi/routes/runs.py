@@ -143,6 +143,7 @@ async def search(
     team: TeamFilter,
     labels: LabelFilter,
     node: Annotated[str | None, NODE],
+    of_task: parameters.TaskFilter,
     job_id: JobIdFilter,
     from_ms: Annotated[int | None, FROM],
     to_ms: Annotated[int | None, TO],
@@ -158,7 +159,9 @@ async def search(
         team = scopes.team_filter(team)
     if job_id is not None:
         await scopes.check_job_history(api, job_id, page["consistency"])
-    where = RunFilter(states=states, team=team, labels=labels, node=node, job_id=job_id, from_ms=from_ms, to_ms=to_ms)
+    where = RunFilter(
+        states=states, team=team, labels=labels, node=node, job_id=job_id, from_ms=from_ms, to_ms=to_ms, **of_task
+    )
     return run_page_response(api, await api.runs.search(where, **page))
 
 

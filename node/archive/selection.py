@@ -33,6 +33,9 @@ class Selection:
     """Matches the node of any attempt."""
     labels: tuple[tuple[str, str | None], ...] = ()
     """Labels of the job, as in `JobFilter`. Runs do not have them, so neither `matches` nor the archive checks them."""
+    application: str | None = None
+    task: str | None = None
+    """The target of the job. Like the labels, it is checked apart from `matches`."""
     job_ids: tuple[str, ...] | None = None
     """Sorted ids of the only jobs that can have the labels. They narrow a search of the archive."""
     from_id: str = FIRST

@@ -296,17 +296,19 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
             remedy = "Wait for the team's runs to finish, or have an admin raise the limit."
             return remedy, [f"horae team set {job.team} --max-concurrent {max(2 * wait.used, wait.used + 1)}"]
         case "destination_unavailable":
-            remedy = "Bring the service back, or correct the job's address. Runs wait until their deadline, or a day."
+            remedy = "Bring the service back, or correct the job's address."
             if job.run_at_ms is None and job.misfire_policy != "catch_up":
                 remedy += " Older ticks are skipped after misfire_grace_s, unless misfire_policy is catch_up."
             return f"{remedy} If the service limits its rate, put the jobs in a group with max_per_s.", []
         case "no_task_worker":
             remedy = "Start a worker that has this task, in the same team and HORAE_ENVIRONMENT."
-            return f"{remedy} If one is running, check the task's name. Runs wait until their deadline, or a day.", []
+            return f"{remedy} If one is running, check the task's name.", []
         case "task_workers_busy":
             return "Check that the application's workers are running. Add workers, or raise their concurrency.", [
                 running
             ]
+        case "task_paused":
+            return "Resume the task with `horae task resume`.", []
         case "task_concurrency":
             return "Wait for the runs ahead of it, or raise the task's max_concurrent in a new release.", [running]
         case "group_paused":

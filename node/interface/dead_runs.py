@@ -3,12 +3,13 @@
 from dataclasses import dataclass
 
 from node.interface.paging import Page
-from statemachine.dead.index import DeadGroup
+from statemachine.dead.index import DeadGroup, GroupKey
+from statemachine.model.targets import TaskTarget
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class DeadFilter:
-    """A part of the dead list. `cause` requires `job_id`, and `task` requires `application`."""
+    """A part of the dead list. `cause` requires `job_id` or `application`, and `task` requires `application`."""
 
     team: str | None = None
     job_id: str | None = None
@@ -24,6 +25,8 @@ class DeadGroups:
     page: Page[DeadGroup]
     job_names: dict[str, str]
     deleted_job_ids: frozenset[str]
+    tasks: dict[GroupKey, TaskTarget]
+    """The task of each group that stands for several jobs."""
     total: int
     """Runs in the groups of all pages."""
     as_of: int

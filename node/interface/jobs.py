@@ -13,6 +13,7 @@ from statemachine.model.health import Health
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job, JobError, JobStats, NotificationFailure, Run
 from statemachine.model.targets import TargetType
+from statemachine.model.tasks import is_call
 from statemachine.protocol.commands import PutJob
 
 ResumeFrom = Literal["now", "paused_at"]
@@ -77,6 +78,8 @@ class JobFilter:
     among: Set[str] | None = None
     """IDs that include every match, if the search has found such a set. It only saves work."""
     target: TargetType | None = None
+    calls: bool | None = None
+    """Whether the job is a call of a task."""
     source: str | None = None
     """Name of an import's source, of its folder with a final slash, or of its cluster or host (the second part)."""
     calendar: str | None = None
@@ -97,6 +100,7 @@ class JobFilter:
             and has_labels(job.labels, self.labels)
             and self.state in (None, job_state(job))
             and self.target in (None, job.target_type)
+            and (self.calls is None or self.calls == is_call(job))
             and (
                 self.source is None
                 or (job.source is not None and self.source in {*job.source.filters(), *job.source.name.split(":")[1:2]})

@@ -21,6 +21,9 @@ class RunFilter:
     team: str | None = None
     labels: tuple[tuple[str, str | None], ...] = ()
     """Current labels of the run's job, as in `JobFilter`. A deleted job has none."""
+    application: str | None = None
+    task: str | None = None
+    """The target of the run's job, even if that is deleted. `task` requires `application`."""
     node: str | None = None
     """The node of any attempt."""
     job_id: str | None = None

@@ -6,12 +6,14 @@ import msgspec
 
 from node.interface.responses import Count, Instant, ResponseBody, Team
 from statemachine.model.fields import doc
+from statemachine.model.health import Health
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.limits import (
     APPLICATION_SCHEDULES_MAX,
     APPLICATION_TASKS_MAX,
     INT_MAX,
     POLL_HEARTBEATS_MAX,
+    POLL_QUEUES_MAX,
     POLL_RUNS_MAX,
     RUN_ID_LENGTH_MAX,
     TASK_RESULT_BYTES_MAX,
@@ -19,6 +21,7 @@ from statemachine.model.limits import (
 )
 from statemachine.protocol.commands import TaskOutcome
 
+RETRY_AFTER_S_MAX = 30 * 86_400
 SCHEDULE_LABEL = "horae/schedule-of"
 Owner = Annotated[str | None, doc("Team of the application. Defaults to the token's team or `default`.")]
 MaxConcurrent = Annotated[int | None, doc("Maximum attempts in progress, across all workers.", ge=1, le=1_000_000)]
@@ -40,6 +43,9 @@ class TaskHeartbeat(TaskAttempt, frozen=True, kw_only=True):
     """A report that an attempt is still running."""
 
     progress: Annotated[str | None, doc("Progress text to show on the run.")] = None
+    output: Annotated[
+        str | None, doc("The attempt's log so far. Later heartbeats and the result must begin with the same text.")
+    ] = None
 
 
 class TaskReport(TaskAttempt, frozen=True, kw_only=True):
@@ -48,8 +54,10 @@ class TaskReport(TaskAttempt, frozen=True, kw_only=True):
     outcome: Annotated[
         TaskOutcome,
         doc(
-            "`failed` and `timed_out` use a retry. `interrupted` (the worker shuts down) and `lost` (the task's "
-            "process crashed) redeliver the run without one, but the tenth `lost` ends it."
+            "`failed` and `timed_out` use a retry. `interrupted` (the worker shuts down), `returned` (see `ahead`) "
+            "and `lost` (it could not keep the lease) redeliver the run without one, but the tenth `lost` ends it. "
+            "`rejected` (the arguments do not fit, "
+            "and the task has not started) lets the run wait for another worker, for up to a day."
         ),
     ]
     detail: Annotated[str | None, doc("Details of the outcome, such as an error message.")] = None
@@ -58,6 +66,9 @@ class TaskReport(TaskAttempt, frozen=True, kw_only=True):
         None
     )
     retry: Annotated[bool, doc("If false, a failed run is dead at once, although it may have retries left.")] = True
+    retry_after_s: Annotated[
+        float | None, doc("Seconds until the retry, instead of the job's backoff.", ge=0, le=RETRY_AFTER_S_MAX)
+    ] = None
 
 
 class PollRequest(_Request, frozen=True, kw_only=True):
@@ -68,7 +79,22 @@ class PollRequest(_Request, frozen=True, kw_only=True):
     release: Annotated[str | None, doc("Release that the worker runs.")] = None
     concurrency: Concurrency = None
     tasks: Annotated[tuple[str, ...], doc("Tasks that the worker knows.", max_items=APPLICATION_TASKS_MAX)] = ()
+    queues: Annotated[
+        tuple[str, ...], doc("Queues to take runs from. Defaults to all of them.", max_items=POLL_QUEUES_MAX)
+    ] = ()
     capacity: Annotated[int, doc("Maximum number of runs to take.", ge=0, le=POLL_RUNS_MAX)] = 0
+    ahead: Annotated[
+        int,
+        doc(
+            "Further runs of `quick_tasks` to take, which follow the others. Start them within a second, or report "
+            "them as `returned`. Only a request with reports gets any.",
+            ge=0,
+            le=POLL_RUNS_MAX,
+        ),
+    ] = 0
+    quick_tasks: Annotated[
+        tuple[str, ...], doc("Tasks whose runs end within milliseconds.", max_items=APPLICATION_TASKS_MAX)
+    ] = ()
     sequence: Annotated[
         int,
         doc(
@@ -105,6 +131,11 @@ class TaskRunResponse(ResponseBody, frozen=True, kw_only=True):
     kill_grace_s: Annotated[float, doc("Seconds that the task may take to stop.")]
     lease_s: Annotated[float, doc("Seconds without a heartbeat after which the run is redelivered.")]
     holds_lock: Annotated[bool, doc("True if the worker must stop the task before its lease runs out.")]
+    is_suspect: Annotated[
+        bool,
+        doc("True if it may have crashed its workers. Run one such run at a time, and report others as `rejected`."),
+    ]
+    max_retries: Annotated[Count, doc("Retries that the job allows.")]
 
 
 class PollResponse(ResponseBody, frozen=True, kw_only=True):
@@ -115,7 +146,10 @@ class PollResponse(ResponseBody, frozen=True, kw_only=True):
         list[TaskAttempt], doc("Attempts that the worker no longer holds. Stop each, and then report it as `failed`.")
     ]
     waited_s: Annotated[float, doc("Leases count from this many seconds after the request was sent, or later.")]
-    is_current: Annotated[bool, doc("False if `release` is not the current release. Register it again every 30 s.")]
+    is_current: Annotated[
+        bool,
+        doc("False while other releases are alive or have left something behind. Register `release` every 30 s then."),
+    ]
 
 
 class TaskDeclaration(_Request, frozen=True, kw_only=True):
@@ -134,18 +168,18 @@ class ReleaseRequest(_Request, frozen=True, kw_only=True):
     schedules: Annotated[
         tuple[JobRequest, ...],
         doc(
-            "All schedules, each named APPLICATION.TASK with `:` for the dots in TASK. Others are deleted.",
+            "All schedules, each named APPLICATION.TASK with `:` for the dots in TASK.",
             max_items=APPLICATION_SCHEDULES_MAX,
         ),
     ] = ()
-    force: Annotated[bool, doc("Make it the newest release, even while a newer one is alive.")] = False
+    force: Annotated[bool, doc("Make it the newest release, and delete the schedules that it lacks at once.")] = False
 
 
 class ReleaseResponse(ResponseBody, frozen=True, kw_only=True):
     """The effect of a registration."""
 
-    is_current: Annotated[bool, doc("False if nothing was changed, because a newer release is alive.")]
-    current_release: Annotated[str, doc("The release whose schedules and limits apply.")]
+    is_current: Annotated[bool, doc("False if a newer release is alive. That one defines the tasks that both have.")]
+    current_release: Annotated[str, doc("The newest release that is alive.")]
     saved: Annotated[list[str], doc("Names of the schedules that were created or changed.")]
     deleted: Annotated[list[str], doc("Names of the schedules that were deleted.")]
     warnings: Annotated[list[str], doc("Sentences about pending work for tasks or schedules that it lacks.")]
@@ -157,21 +191,63 @@ class TaskWorkerResponse(ResponseBody, frozen=True, kw_only=True):
     name: Annotated[str, doc("Worker name.")]
     release: Annotated[str | None, doc("Release that it runs.")]
     concurrency: Concurrency
+    queues: Annotated[list[str], doc("Queues that it takes runs from. Empty for all of them.")]
     seen_at: Annotated[Instant, doc("Time of a recent poll. It is recorded every 30 to 60 seconds.")]
+
+
+class DeadCauseResponse(ResponseBody, frozen=True, kw_only=True):
+    """The dead runs of a task that have one cause."""
+
+    cause: Annotated[str, doc("Exception type, or another cause such as `timeout`.")]
+    runs: Annotated[Count, doc("Number of runs.")]
+    sample_run_id: Annotated[str | None, doc("The run that died last, or null if it has left the list.")]
+
+
+class TaskFailureResponse(ResponseBody, frozen=True, kw_only=True):
+    """A failed attempt of a task."""
+
+    run_id: Annotated[str, doc("Run ID.")]
+    at: Annotated[Instant, doc("Time of the failure.")]
+    error: Annotated[str, doc("Error message.")]
 
 
 class TaskResponse(ResponseBody, frozen=True, kw_only=True):
     """A task that is declared, or that a job names."""
 
     name: Annotated[str, doc("Task name.")]
-    declared: Annotated[bool, doc("True if the current release has it.")]
+    declared: Annotated[bool, doc("True if a release that is or was recently alive has it.")]
+    health: Annotated[Health, doc("`failing` if its last attempt failed, and `late` if a run has waited a minute.")]
+    paused_at: Annotated[Instant | None, doc("Start of the pause, or null.")]
+    pause_reason: Annotated[str | None, doc("Reason given for the pause.")]
+    succeeded_per_min: Annotated[float, doc("Attempts that succeeded per minute, over the last five minutes.")]
+    failed_per_min: Annotated[float, doc("Attempts that failed per minute, over the same time.")]
+    last_failure: Annotated[TaskFailureResponse | None, doc("The last attempt that failed, or null.")]
     max_concurrent: MaxConcurrent
     workers: Annotated[Count, doc("Workers that know it.")]
     jobs: Annotated[Count, doc("Jobs that name it, including those that are not due.")]
     waiting: Annotated[Count, doc("Due runs that no worker has taken, except those behind a group or another run.")]
     running: Annotated[Count, doc("Attempts in progress.")]
     dead: Annotated[Count, doc("Runs in the dead list. Only the team's latest 10,000 groups are counted.")]
+    dead_causes: Annotated[list[DeadCauseResponse], doc("The ten most frequent causes of those runs.")]
     oldest_waiting_s: Annotated[float | None, doc("Seconds that the oldest run has waited, or null if none waits.")]
+
+
+class UnhealthyTaskResponse(ResponseBody, frozen=True, kw_only=True):
+    """The calls of one task that are failing, or that are late."""
+
+    team: Team
+    application: Annotated[str, doc("Application name.")]
+    task: Annotated[str, doc("Task name.")]
+    health: Annotated[Health, doc("`failing` or `late`.")]
+    calls: Annotated[Count, doc("Number of calls. Only the first 10,000 jobs with this health are counted.")]
+    last_failure: Annotated[TaskFailureResponse | None, doc("The task's last attempt that failed, or null.")]
+
+
+class PurgedResponse(ResponseBody, frozen=True, kw_only=True):
+    """The progress of a purge."""
+
+    deleted: Annotated[Count, doc("Calls that this request has deleted.")]
+    next_cursor: Annotated[str | None, doc("Send this as `cursor` to continue, or null at the end.")]
 
 
 class ApplicationResponse(ResponseBody, frozen=True, kw_only=True):

@@ -125,7 +125,8 @@ def describe_wait(wait: Wait, team: str) -> str:
         "group_rate": f"group {about} has reached its max_per_s limit",
         "destination_unavailable": f"{about} is unavailable or has refused the run",
         "no_task_worker": f"no worker asks for {about}",
-        "task_workers_busy": f"the workers that know {about} are busy, or have just stopped",
+        "task_workers_busy": f"the workers that know {about} are busy, take other queues, or have just stopped",
+        "task_paused": f"{about} is paused",
         "task_concurrency": f"{about} has reached its max_concurrent limit of {wait.limit}",
     }[wait.cause]
 

@@ -11,7 +11,7 @@ from node.interface.tasks import PollRequest, ReleaseRequest
 from node.policy.validation import field_errors
 from statemachine.model.fields import ErrorAt, limit_errors
 from statemachine.model.limits import TASK_RESULT_BYTES_MAX, TEAM_LENGTH_MAX
-from statemachine.model.targets import APPLICATION_NAME, TASK_NAME, TaskTarget
+from statemachine.model.targets import APPLICATION_NAME, QUEUE_NAME, TASK_NAME, TaskTarget
 from statemachine.model.tasks import WORKER_NAME, task_job_name
 
 ERRORS_MAX = 32
@@ -45,6 +45,8 @@ def _poll_errors(request: PollRequest) -> Iterator[ErrorAt]:
         yield "tasks", "is required with a capacity; list the tasks that the worker can run"
     for number, name in enumerate(request.tasks):
         yield from TASK_NAME.errors(f"tasks[{number}]", name)
+    for number, name in enumerate(request.queues):
+        yield from QUEUE_NAME.errors(f"queues[{number}]", name)
     for number, beat in enumerate(request.heartbeats):
         yield from limit_errors(beat, f"heartbeats[{number}].")
     for number, report in enumerate(request.results):

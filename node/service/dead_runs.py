@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 from typing import Unpack
 
@@ -14,10 +15,10 @@ from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import SEARCH_S, decode_cursor, encode_cursor, in_turns, invalid_cursor, take_page
 from node.service.core.proposer import expect_ok, in_slices, later_part
 from node.service.search.history import RunHistory, before_cursor, node_runs_of
-from statemachine.dead.causes import cause_of, dead_run_of, is_summary
-from statemachine.dead.index import groups_prefix
+from node.service.tasks.dead_groups import groups_before, is_selected_by_task, merged_groups, task_target
+from statemachine.dead.causes import cause_of, dead_run_of, error_of, is_summary
+from statemachine.dead.index import GroupKey, groups_prefix
 from statemachine.model.records import Run, RunState
-from statemachine.model.targets import TaskTarget
 from statemachine.protocol.commands import GROUP_KEY_BYTES_MAX, AnyReply, DismissReply, DismissRun, DismissRuns
 from statemachine.queries.read_view import ReadView
 
@@ -25,6 +26,7 @@ DEAD = frozenset({RunState.DEAD})
 RANGES_MAX = 2_000
 """Slices read to narrow a search: about 5 ms. With more, listed runs are frequent enough to search without."""
 NODE_RUNS_PAGE = 500
+TASK_GROUPS_PAGE = 200
 DISMISS_S = 1.0
 """Time after which a bulk dismissal returns a cursor."""
 TRIES_MAX = 5
@@ -37,14 +39,18 @@ class DeadRuns(BaseService):
         super().__init__(deps)
         self._history = history
 
-    async def groups(self, where: DeadFilter, **page: Unpack[PageOptions]) -> DeadGroups:
-        """List the groups by job and cause, last failure first."""
+    async def groups(self, where: DeadFilter, *, by_task: bool = False, **page: Unpack[PageOptions]) -> DeadGroups:
+        """List the groups by job and cause, last failure first. `by_task` merges those of each task's jobs."""
         listing = "dead run groups"
         index, after, limit = await self._reads.start_page(listing, page)
         before = None if after is None else _key_in_cursor(after)
-        with self._reads.open_at(index) as (view, read):
+        async with self._reads.scan_at(index) as (view, read):
             where, dead, status = _with_team(view, where), view.dead_list, view.dead_list.status()
             groups = list(islice(dead.groups(where.team, where.job_id, before), limit + 1))
+            tasks = {}
+            if by_task and where.job_id is None and any(task_target(view, group.job_id) for group in groups):
+                merged = await merged_groups(view, where.team)
+                groups, tasks = list(islice(groups_before(view, where.team, merged, before), limit + 1)), merged.targets
             total = dead.count(where.team, where.job_id)
             jobs = [job for job in map(view.job, {group.job_id for group in groups}) if job is not None]
         cursor = encode_cursor(listing, groups[limit - 1].position.hex()) if len(groups) > limit else None
@@ -52,6 +58,7 @@ class DeadRuns(BaseService):
             page=Page(items=groups[:limit], next_cursor=cursor, read=read),
             job_names={job.job_id: job.name for job in jobs},
             deleted_job_ids=frozenset(job.job_id for job in jobs if job.deleted_ms is not None),
+            tasks=tasks,
             total=total,
             as_of=status.stamp,
         )
@@ -100,13 +107,18 @@ class DeadRuns(BaseService):
                 return runs
 
     async def dismiss_many(self, where: DeadFilter, *, as_of: int, cursor: str | None = None) -> DismissedResponse:
-        """Dismiss runs of a team or a job that were dead at `as_of`, for a second or so. Idempotent."""
+        """Dismiss runs of a team, a job or a task that were dead at `as_of`, for a second or so. Idempotent."""
         with await self._reads.open() as (view, _):
             where = _with_team(view, where)
         if where.team is None:
             raise Invalid(errors=[FieldError(path="team", message="set team or job_id")])
         listing = f"dead runs of {where.job_id or where.team} to dismiss"
         start, dismissed = _key_in_cursor(decode_cursor(listing, cursor) or ""), 0
+        if where.application is not None:
+            dismissed, end = await self._dismiss_of_tasks(where, as_of, start)
+            return DismissedResponse(
+                dismissed=dismissed, next_cursor=(end and encode_cursor(listing, end.hex())) or None
+            )
         deadline_s = self._clock.monotonic() + DISMISS_S
         while True:
             command = DismissRuns(
@@ -126,12 +138,39 @@ class DeadRuns(BaseService):
             if self._clock.monotonic() >= deadline_s:
                 return DismissedResponse(dismissed=dismissed, next_cursor=encode_cursor(listing, start.hex()))
 
+    async def _dismiss_of_tasks(self, where: DeadFilter, as_of: int, start: bytes) -> tuple[int, bytes | None]:
+        """Dismiss the selected ones among the team's next few groups. Return their runs, and where to go on."""
+        assert where.team is not None
+        prefix = groups_prefix(where.team)
+        with await self._reads.open() as (view, _):
+            keys = list(islice(view.dead_list.group_keys(prefix, start), TASK_GROUPS_PAGE + 1))
+            selected = [key for key in keys[:TASK_GROUPS_PAGE] if _is_group_selected(view, where, key)]
+        dismissed = await in_slices(partial(self._dismiss_group, as_of=as_of), selected)
+        return sum(dismissed), keys[-1].encode().removeprefix(prefix) if len(keys) > TASK_GROUPS_PAGE else None
+
+    async def _dismiss_group(self, key: GroupKey, *, as_of: int) -> int:
+        where = DeadFilter(job_id=key.job_id, cause=key.cause)
+        dismissed, cursor = 0, None
+        while True:
+            done = await self.dismiss_many(where, as_of=as_of, cursor=cursor)
+            dismissed, cursor = dismissed + done.dismissed, done.next_cursor
+            if cursor is None:
+                return dismissed
+
+
+def _is_group_selected(view: ReadView, where: DeadFilter, key: GroupKey) -> bool:
+    last = view.dead_list.slice_before(key)
+    is_of_job = where.job_id in (None, key.job_id)
+    return is_of_job and last is not None and is_selected_by_task(view, where, key.job_id, key.cause, last.error)
+
 
 def _with_team(view: ReadView, where: DeadFilter) -> DeadFilter:
     """Return the filter with the team of its job. Raise NotFound if the job is unknown or has another team."""
+    if where.task is not None and where.application is None:
+        raise Invalid.of_field("task", "requires application")
     if where.job_id is None:
-        if where.cause is not None:
-            raise Invalid(errors=[FieldError(path="cause", message="requires job_id")])
+        if where.cause is not None and where.application is None:
+            raise Invalid(errors=[FieldError(path="cause", message="requires job_id or application")])
         return where
     job = view.job(where.job_id)
     if job is None or where.team not in (None, job.team):
@@ -145,7 +184,8 @@ async def listed_runs(
     """Return the newest listed runs before a run id. Times without any are skipped, so dismissed runs cost little."""
     with deps.reads.open_at(index) as (view, read):
         where = _with_team(view, where)
-        prefix = b"" if where.team is None else groups_prefix(where.team, where.job_id, where.cause)
+        cause = where.cause if where.application is None else None  # An exception type is no cause in the index.
+        prefix = b"" if where.team is None else groups_prefix(where.team, where.job_id, cause)
         due_ranges = view.dead_list.due_ranges(prefix, RANGES_MAX)
     ranges = [(FIRST, before_id)]
     if due_ranges is not None:
@@ -165,14 +205,11 @@ async def listed_runs(
 
 
 def _is_selected(view: ReadView, where: DeadFilter, run: Run) -> bool:
-    if where.cause not in (None, cause_of(run)) or not view.dead_list.is_listed(run):
+    if not view.dead_list.is_listed(run):
         return False
     if where.application is None:
-        return True
-    target = job.target if (job := view.job(run.job_id)) else None
-    return (
-        isinstance(target, TaskTarget) and target.application == where.application and where.task in (None, target.task)
-    )
+        return where.cause in (None, cause_of(run))
+    return is_selected_by_task(view, where, run.job_id, cause_of(run), error_of(run))
 
 
 def _next_end(ranges: list[tuple[str, str]], before_id: str) -> str | None:

@@ -52,6 +52,7 @@ from node.interface.timeouts import SHORT_TIMEOUT_S
 from node.policy import previews
 from node.policy.change_effects import dropped_runs, had_started
 from node.policy.edits import with_timeline
+from node.policy.keys import with_current_time, with_remembered_time
 from node.policy.make_up import report_missed
 from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import excluded_days_of, next_tick_to_run
@@ -76,7 +77,7 @@ from node.service.search.job_listing import find_jobs, labels_in_use, listing_of
 from node.service.search.upcoming import UPCOMING, key_of, place_of, upcoming
 from node.service.teams import TeamNames
 from raftlog.base.interface import Lane
-from statemachine.access.idempotency import completion_key
+from statemachine.jobs.completed import completion_key
 from statemachine.model.job_spec import IntervalMode, JobRequest, OverlapPolicy
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
@@ -462,13 +463,13 @@ class Jobs(BaseService):
         _check_preconditions(put, stored)
         if stored is None:
             return self._plan_create(view, put, digest, now_ms)
-        job = self._admit(request, stored.job_id, now_ms, _changeable(stored))
-        if is_same_definition(job, stored):
+        job = self._admit_put(put, stored.job_id, now_ms, _changeable(stored))
+        if is_same_definition(job, stored) or (is_by_name and self._has_run_before(view, job, stored)):
             return _unchanged(view, stored)
         job = with_timeline(view, replace(job, restored_version=put.restored_version), stored)
         return PutJob(
             now_ms=now_ms,
-            job=self._put_by_name(job) if is_by_name or stored.is_put_by_name else job,
+            job=job,
             expected_version=stored.version,
             idempotency_key=key,
             body_digest=digest,
@@ -483,10 +484,11 @@ class Jobs(BaseService):
             return None if entry is None else _repeated(view, entry.job_id, has_completed=True)
 
         try:
-            job = self._put_by_name(self._admit(request, job_id, now_ms))
+            job = self._admit_put(put, job_id, now_ms)
         except Invalid:
             with suppress(Invalid):  # `run_at` may be in the past because the job has run.
-                if done := completed(self._put_by_name(self._admit(replace(request, finished=True), job_id, now_ms))):
+                finished = self._admit(replace(request, finished=True), job_id, now_ms)
+                if done := completed(with_remembered_time(finished, put, None)):
                     return done
             raise
         if job.team not in self._team_names.accepted and (error := self._team_names.error(view, job.team)):
@@ -495,10 +497,15 @@ class Jobs(BaseService):
             now_ms=now_ms, job=job, idempotency_key=put.idempotency_key, body_digest=digest, runs_used=request.runs_used
         )
 
-    def _put_by_name(self, job: Job) -> Job:
-        """Mark an admitted job that would leave nothing behind for a repeated put to compare with."""
-        is_needed = job.run_at_ms is not None and job.after_completion == "delete"
-        return replace(job, is_put_by_name=True) if is_needed else job
+    def _admit_put(self, put: JobPut, job_id: str, now_ms: int, stored: Job | None = None) -> Job:
+        request, requested_ms = with_current_time(put.request, now_ms, stored)
+        job = replace(self._admit(request, job_id, now_ms, stored), requested_ms=requested_ms)
+        return with_remembered_time(job, put, stored)
+
+    def _has_run_before(self, view: ReadView, job: Job, stored: Job) -> bool:
+        """Return whether a put would move a task back to a time at which its key has already run."""
+        is_move = job.target_type == "task" and job.run_at_ms != stored.run_at_ms
+        return is_move and self._key_entry(view, job.team, completion_key(job)) is not None
 
     async def _put_result(self, put: JobPut, command: PutJob, reply: AnyReply | None) -> JobCreated | None:
         """Propose a put's command, unless it has a `reply`. Return None if another write came first."""

@@ -11,11 +11,13 @@ from node.base.clock import rfc3339
 from node.interface.jobs import Forecast, JobView
 from node.interface.paging import Consistency, Read
 from node.interface.responses import IntervalResponse, UnavailableDestinationResponse
+from node.interface.tasks import UnhealthyTaskResponse
 from node.policy.pending_reasons import unavailable_destinations
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import in_turns
 from node.service.notifications import failures_of
 from node.service.search.forecast_cache import Forecasts
+from node.service.tasks.descriptions import unhealthy_tasks
 from statemachine.history.activity import LAST_DAY, LAST_HOUR, Interval, combined, percentile_ms
 from statemachine.model.health import Health
 from statemachine.model.records import UNAVAILABLE, Destination, Job, NotificationFailure, Run, RunState
@@ -40,6 +42,7 @@ class OverviewView:
 
     jobs: int
     jobs_by_health: Mapping[Health, int]
+    unhealthy_tasks: Sequence[UnhealthyTaskResponse]
     running: int
     has_more_running: bool
     longest_running: Sequence[Run]
@@ -79,6 +82,7 @@ class Overview(BaseService):
             return OverviewView(
                 jobs=view.counters().jobs if team is None else view.team_use(team).jobs,
                 jobs_by_health=view.job_index().health_counts(team),
+                unhealthy_tasks=await unhealthy_tasks(view, team),
                 running=len(running),
                 has_more_running=has_more_running,
                 longest_running=[run for run_id in longest if (run := view.run(run_id))],

@@ -99,6 +99,8 @@ class Runs(BaseService):
 
     async def search(self, where: RunFilter, **page: Unpack[PageOptions]) -> Page[Run]:
         """List the runs of all jobs, newest first. A slow search returns a short page that still has a cursor."""
+        if where.task is not None and where.application is None:
+            raise Invalid.of_field("task", "requires application")
         index, before_id, limit = await self._reads.start_page("runs", page)
         selection = Selection(
             job_id=where.job_id,
@@ -106,6 +108,8 @@ class Runs(BaseService):
             states=frozenset(where.states),
             node=where.node,
             labels=where.labels,
+            application=where.application,
+            task=where.task,
             from_id=bound_at(where.from_ms or 0),
             before_id=self._end_of(where),
         )
@@ -210,8 +214,6 @@ class Runs(BaseService):
         """Redrive up to 1,000 runs of the dead list, newest first. Skip and count those that are rejected."""
         if (team is None) == (job_id is None):
             raise Invalid(errors=[FieldError(path="team", message="set exactly one of team and job_id")])
-        if task is not None and application is None:
-            raise Invalid(errors=[FieldError(path="task", message="requires application")])
         listing = f"dead runs of {job_id or team} to redrive"
         where = DeadFilter(team=team, job_id=job_id, cause=cause, application=application, task=task)
         before_id = before_cursor(Selection(), decode_cursor(listing, cursor)).before_id

@@ -23,6 +23,7 @@ from node.service.runs import Runs
 from node.service.search.verification import Verification
 from node.service.secrets import Secrets
 from node.service.tasks.applications import Applications
+from node.service.tasks.controls import TaskControls
 from node.service.tasks.polls import Polls
 from node.service.teams import Teams
 from node.service.tokens import Tokens
@@ -45,6 +46,7 @@ class Scheduler:
     calendars: Calendars
     groups: Groups
     applications: Applications
+    tasks: TaskControls
     polls: Polls
     notifications: Notifications
     teams: Teams

@@ -63,7 +63,7 @@ def _of_team(view: ReadView, team: str, now_ms: int) -> Iterator[Load]:
         tasks = dict(islice(index.tasks(key), tasks_left))
         backlogs, unserved_s = [], 0.0
         for task_name, task in tasks.items():
-            if task.queued:
+            if task.queued and task.paused_ms is None:  # More workers would not help a paused task.
                 limit = min(task.queued, rows_left, FUTURE_COUNTED_MAX)
                 backlogs.append(index.backlog(task_key(key, task_name), now_ms, limit))
                 rows_left -= limit

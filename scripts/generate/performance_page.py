@@ -40,7 +40,8 @@ COMPARISONS = {
     "burst-100k": P99,
     "bulk-create": CREATES,
     "single-create": CREATES,
-    "tasks": "{tasks per s} per second",
+    "tasks": "{tasks per s} run, {single enqueues per s} enqueued singly and {batched enqueues per s} in a batch, "
+    "per second",
 }
 OVERLOAD = {
     "overload": "{runs per s} runs per second; {ticks skipped} ticks are recorded as skipped. Another team's p99 is "

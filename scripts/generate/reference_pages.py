@@ -20,6 +20,7 @@ from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
 from node.telemetry.metrics import Metrics, findings_text
 from raftlog.base.interface import LogStatus, Role
 from scripts.generate.performance_page import performance_page
+from scripts.generate.tasks_page import tasks_page
 from statemachine.model.targets import Target
 from statemachine.reader import StateReader
 from tests.support.httpapi.backend import open_backend
@@ -196,5 +197,6 @@ PAGES = {
     "reference/jobs.md": jobs_page,
     "reference/manifest.schema.json": manifest_schema,
     "reference/metrics.md": metrics_page,
+    "reference/tasks.md": tasks_page,
     "performance.md": performance_page,
 }

@@ -51,15 +51,32 @@ def blocking(name: str) -> str:
     return _formatted(f"# Generated from _async/{name} by `make sdk`. Do not edit.\n{source}")
 
 
-def models() -> str:
-    """Return a module with a TypedDict for each schema, except the bodies that the client builds from arguments."""
+def _schemas() -> Schema:
+    """Return the schemas of the OpenAPI document, and one for the options of a task."""
     with open_backend() as backend:
         schemas = document(described_routes(backend.app()), version="")["components"]["schemas"]
-    job_fields = schemas["JobRequest"]["properties"]
-    schemas["TaskOptions"] = {
-        "description": "The job fields that a task may set.",
-        "properties": {name: field for name, field in job_fields.items() if name not in _NOT_TASK_OPTIONS},
+    options = {name: one for name, one in schemas["JobRequest"]["properties"].items() if name not in _NOT_TASK_OPTIONS}
+    options["queue"] = schemas["TaskTarget"]["properties"]["queue"]
+    return schemas | {"TaskOptions": {"description": "The job fields that a task may set.", "properties": options}}
+
+
+def option_limits() -> str:
+    """Return a module with the lowest and highest value of each numeric option of a task."""
+    limits = {
+        name: (field.get("minimum", field.get("exclusiveMinimum")), field["maximum"])
+        for name, field in _schemas()["TaskOptions"]["properties"].items()
+        if "maximum" in field
     }
+    return _formatted(
+        "# Generated from the OpenAPI document by `make sdk`. Do not edit.\n"
+        '"""The lowest and highest value of each numeric option of a task."""\n'
+        f"LIMITS: dict[str, tuple[float, float]] = {limits!r}\n"
+    )
+
+
+def models() -> str:
+    """Return a module with a TypedDict for each schema, except the bodies that the client builds from arguments."""
+    schemas = _schemas()
     requests = {"TaskOptions", *_with_dependencies([name for name in schemas if "Request" in name], schemas)}
     names = _with_dependencies([name for name in schemas if not name.endswith("Body")], schemas)
     return _formatted(
@@ -131,6 +148,7 @@ def _formatted(source: str) -> str:
 
 GENERATED: dict[str, Callable[[], str]] = {
     "models.py": models,
+    "tasks/option_limits.py": option_limits,
     "_sync/client.py": partial(blocking, "client.py"),
     "_sync/pool.py": partial(blocking, "pool.py"),
     "_sync/transport.py": partial(blocking, "transport.py"),

@@ -144,8 +144,8 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "task-polls-never-woken": Mutant(
         "node.service.tasks.waiting:WaitingPolls._watch",
-        "async with asyncio.timeout(sleep_s):\n                    await state.changed.wait()",
-        "await asyncio.Event().wait()",
+        "async with asyncio.timeout(self._reserve_rows(state)):",
+        "await asyncio.Event().wait()\n                async with asyncio.timeout(0):",
         BACKLOGS,
     ),
     # Progress and causes, written after the checkers
@@ -252,10 +252,10 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.model.job_spec:outage_retries", "job.max_retries and ", "", TARGET_OUTAGES
     ),
     "rate-limit-uses-retry": Mutant(
-        "statemachine.runs.attempts.refusals:is_rate_limited", '"at_least_once"', '"never"', FUZZ
+        "statemachine.runs.attempts.refusals:is_declined", '"at_least_once"', '"never"', FUZZ
     ),
     "rate-limit-repeats-at-most-once": Mutant(
-        "statemachine.runs.attempts.refusals:is_rate_limited", ' and run.delivery == "at_least_once"', "", FUZZ
+        "statemachine.runs.attempts.refusals:is_declined", ' and run.delivery == "at_least_once"', "", FUZZ
     ),
     "rate-limit-holds-back-others": Mutant(
         "statemachine.store.destinations:Destinations.note_refusal", "failed_ms=now_ms", "down_ms=now_ms", FUZZ
@@ -283,7 +283,11 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "concurrent-put-conflicts": Mutant("node.service.jobs:Jobs._put_result", '"name_taken"', '"never"', NAMES),
     "repeated-put-runs-again": Mutant(
-        "statemachine.jobs.completed:record_completion", "job.is_put_by_name", "False", NAMES
+        "statemachine.jobs.completed:completion_key", "job.is_put_by_name", "False", NAMES
+    ),
+    "moved-run-loses-place": Mutant("statemachine.runs.ticks.creation:_as_successor", "job.inherited_ms", "None", FUZZ),
+    "moved-run-overlaps": Mutant(
+        "statemachine.runs.ticks.creation:has_earlier_run", "earlier is not None", "False", FUZZ
     ),
     "unchanged-put-is-written": Mutant("node.service.jobs:Jobs.plan", "is_same_definition(job, stored)", "False", FUZZ),
     # Job history
@@ -578,7 +582,7 @@ MUTANTS: dict[str, Mutant] = {
     "group-strands-one-priority": Mutant(
         "statemachine.dispatch.groups:_due_heads", "if head.queue_ms", "if head.class_ and head.queue_ms", GROUPS
     ),
-    "task-limit-ignored": Mutant("statemachine.tasks.poll:_due_rows", " and not ctx.tasks[row.task].is_full", ""),
+    "task-limit-ignored": Mutant("statemachine.tasks.poll:_due_rows", " and ctx.tasks[row.task].room", ""),
     "task-heartbeat-dropped": Mutant("statemachine.tasks.poll:_extend", ' and heartbeat(ctx, beat).code == "ok"', ""),
     "new-limit-resumes-group": Mutant("node.service.groups:Groups.put", "stored.paused", "False", FUZZ),
     "read-without-barrier": Mutant(

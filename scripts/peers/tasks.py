@@ -1,11 +1,11 @@
-"""A burst of empty Python tasks on one waiting worker, in Horae and in procrastinate."""
+"""A burst of empty Python tasks on one waiting worker, and their enqueueing, in Horae and in procrastinate."""
 
 import asyncio
 import os
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from scripts.peers.processes import call, postgres, running
 APPS = "scripts.peers.apps"
 RATE = "tasks per s"
 IDLE_TASKS, IDLE_EVERY_S = 100, 0.137
+SINGLE_CALLS, BATCH_CALLS = 500, 5_000
 TIMEOUT_S = 600
 
 
@@ -48,7 +49,8 @@ class HoraeTasks:
                 first_s = _due_s(IDLE_TASKS)
                 idle_s = await run_tasks("idle", [first_s + number * IDLE_EVERY_S for number in range(IDLE_TASKS)])
                 took_s = max(await run_tasks("burst", [_due_s(self.jobs)] * self.jobs))
-        return {RATE: self.jobs / took_s, **delay_figures(idle_s)}
+            rates = await asyncio.to_thread(_enqueue_rates, sys.executable, f"{APPS}.horae_app", variables)
+        return {RATE: self.jobs / took_s, **rates, **delay_figures(idle_s)}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -74,7 +76,15 @@ class ProcrastinateTasks:
                 call(python, "-c", f"from {app} import defer; defer({self.jobs}, {due_s})")
                 call(self.programs / "vacuumdb", "--analyze-only")
                 delays_s = await asyncio.to_thread(_take_delays, starts, self.jobs, due_s)
-        return {RATE: self.jobs / (max(delays_s) - min(delays_s))}
+            rates = _enqueue_rates(python, app, os.environ)
+        return {RATE: self.jobs / (max(delays_s) - min(delays_s)), **rates}
+
+
+def _enqueue_rates(python: str | Path, app: str, variables: Mapping[str, str]) -> dict[str, float]:
+    """Measure the application's own calls, while no worker runs."""
+    program = f"from {app} import print_rates; print_rates({SINGLE_CALLS}, {BATCH_CALLS})"
+    single, batch = map(float, call(python, "-c", program, env=variables).split())
+    return {"single enqueues per s": single, "batched enqueues per s": batch}
 
 
 def _create_starts_file(env: Environment) -> Path:

@@ -157,11 +157,19 @@ def if_match(version: int | None) -> dict[str, str]:
     return {} if version is None else {"If-Match": f'"{version}"'}
 
 
+def task_path(application: str, task: str, suffix: str) -> str:
+    return path_of("applications", application, path_of("tasks", task, suffix).removeprefix("/v1"))
+
+
+RETRY_KEY_PREFIX = "horae-retry-"
+"""The cluster keeps an idempotency key with this prefix for only an hour."""
+
+
 def idempotency_header(key: str | None, spec: Mapping[str, Any] | None = None) -> dict[str, str]:
     """Return the header for the caller's key, or for a random one unless the job `spec` has a key."""
     if key is None and spec is not None and spec.get("idempotency_key") is not None:
         return {}
-    return {"Idempotency-Key": key or secrets.token_hex(16)}
+    return {"Idempotency-Key": key or RETRY_KEY_PREFIX + secrets.token_hex(16)}
 
 
 def name_of(spec: Mapping[str, Any]) -> str:

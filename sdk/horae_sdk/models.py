@@ -28,8 +28,32 @@ class TaskWorkerResponse(TypedDict):
     """Release that it runs."""
     concurrency: int | None
     """Number of tasks that the worker can run at once."""
+    queues: list[str]
+    """Queues that it takes runs from. Empty for all of them."""
     seen_at: str
     """Time of a recent poll. It is recorded every 30 to 60 seconds."""
+
+
+class TaskFailureResponse(TypedDict):
+    """A failed attempt of a task."""
+
+    run_id: str
+    """Run ID."""
+    at: str
+    """Time of the failure."""
+    error: str
+    """Error message."""
+
+
+class DeadCauseResponse(TypedDict):
+    """The dead runs of a task that have one cause."""
+
+    cause: str
+    """Exception type, or another cause such as `timeout`."""
+    runs: int
+    """Number of runs."""
+    sample_run_id: str | None
+    """The run that died last, or null if it has left the list."""
 
 
 class TaskResponse(TypedDict):
@@ -38,7 +62,19 @@ class TaskResponse(TypedDict):
     name: str
     """Task name."""
     declared: bool
-    """True if the current release has it."""
+    """True if a release that is or was recently alive has it."""
+    health: Literal["failing", "healthy", "late", "new", "paused", "quarantined"]
+    """`failing` if its last attempt failed, and `late` if a run has waited a minute."""
+    paused_at: str | None
+    """Start of the pause, or null."""
+    pause_reason: str | None
+    """Reason given for the pause."""
+    succeeded_per_min: float
+    """Attempts that succeeded per minute, over the last five minutes."""
+    failed_per_min: float
+    """Attempts that failed per minute, over the same time."""
+    last_failure: TaskFailureResponse | None
+    """The last attempt that failed, or null."""
     max_concurrent: int | None
     """Maximum attempts in progress, across all workers."""
     workers: int
@@ -51,6 +87,8 @@ class TaskResponse(TypedDict):
     """Attempts in progress."""
     dead: int
     """Runs in the dead list. Only the team's latest 10,000 groups are counted."""
+    dead_causes: list[DeadCauseResponse]
+    """The ten most frequent causes of those runs."""
     oldest_waiting_s: float | None
     """Seconds that the oldest run has waited, or null if none waits."""
 
@@ -689,8 +727,12 @@ class ContainerTarget(TypedDict):
 
 
 class DeadRunGroupResponse(TypedDict):
-    """The dead runs of one job that have the same cause."""
+    """The dead runs of one job, or of one task, that have the same cause."""
 
+    application: str | None
+    """The application, if the group is that of a task."""
+    task: str | None
+    """The task. The job is then the one that failed last."""
     job_id: str
     """Job ID."""
     job_name: str | None
@@ -861,6 +903,7 @@ class FindingResponse(TypedDict):
         "target_type_down",
         "target_unreachable",
         "task_concurrency",
+        "task_paused",
         "task_workers_busy",
         "team_quota",
         "tick_overdue",
@@ -1176,6 +1219,8 @@ class TaskTarget(TypedDict):
     """Application whose workers run the task."""
     task: str
     """Name of the task, which receives `args`."""
+    queue: NotRequired[str | None]
+    """Queue, which selects the workers. Defaults to `default`."""
 
 
 class NoopTarget(TypedDict):
@@ -2013,6 +2058,23 @@ class NotificationTestResponse(TypedDict):
     """The result for each destination."""
 
 
+class UnhealthyTaskResponse(TypedDict):
+    """The calls of one task that are failing, or that are late."""
+
+    team: str
+    """Owning team."""
+    application: str
+    """Application name."""
+    task: str
+    """Task name."""
+    health: Literal["failing", "healthy", "late", "new", "paused", "quarantined"]
+    """`failing` or `late`."""
+    calls: int
+    """Number of calls. Only the first 10,000 jobs with this health are counted."""
+    last_failure: TaskFailureResponse | None
+    """The task's last attempt that failed, or null."""
+
+
 RunKind = Literal["backfill", "manual", "node", "scheduled"]
 
 WaitsFor = Literal[
@@ -2127,6 +2189,8 @@ class OverviewResponse(TypedDict):
     """Number of jobs by health."""
     unhealthy_jobs: list[JobResponse]
     """Up to 10 each of the failing, late and quarantined jobs."""
+    unhealthy_tasks: list[UnhealthyTaskResponse]
+    """Failing and late calls by task. `jobs` counts them, and `unhealthy_jobs` omits them."""
     running: int
     """Runs in the state `running`."""
     has_more_running: bool
@@ -2160,6 +2224,8 @@ class TaskHeartbeat(TypedDict):
     """Fencing token of the attempt."""
     progress: NotRequired[str | None]
     """Progress text to show on the run."""
+    output: NotRequired[str | None]
+    """The attempt's log so far. Later heartbeats and the result must begin with the same text."""
 
 
 class TaskReport(TypedDict):
@@ -2169,9 +2235,11 @@ class TaskReport(TypedDict):
     """Run ID."""
     fence_token: int
     """Fencing token of the attempt."""
-    outcome: Literal["failed", "interrupted", "lost", "succeeded", "timed_out"]
-    """`failed` and `timed_out` use a retry. `interrupted` (the worker shuts down) and `lost` (the task's process
-    crashed) redeliver the run without one, but the tenth `lost` ends it."""
+    outcome: Literal["failed", "interrupted", "lost", "rejected", "returned", "succeeded", "timed_out"]
+    """`failed` and `timed_out` use a retry. `interrupted` (the worker shuts down), `returned` (see `ahead`) and
+    `lost` (it could not keep the lease) redeliver the run without one, but the tenth `lost` ends it. `rejected`
+    (the arguments do not fit, and the task has not started) lets the run wait for another worker, for up to a
+    day."""
     detail: NotRequired[str | None]
     """Details of the outcome, such as an error message."""
     output: NotRequired[str | None]
@@ -2180,6 +2248,8 @@ class TaskReport(TypedDict):
     """JSON value that the task returned, at most 16 KiB."""
     retry: NotRequired[bool]
     """If false, a failed run is dead at once, although it may have retries left."""
+    retry_after_s: NotRequired[timedelta | float | str | None]
+    """Seconds until the retry, instead of the job's backoff."""
 
 
 class PollRequest(TypedDict):
@@ -2195,8 +2265,15 @@ class PollRequest(TypedDict):
     """Number of tasks that the worker can run at once."""
     tasks: NotRequired[list[str]]
     """Tasks that the worker knows."""
+    queues: NotRequired[list[str]]
+    """Queues to take runs from. Defaults to all of them."""
     capacity: NotRequired[int]
     """Maximum number of runs to take."""
+    ahead: NotRequired[int]
+    """Further runs of `quick_tasks` to take, which follow the others. Start them within a second, or report them as
+    `returned`. Only a request with reports gets any."""
+    quick_tasks: NotRequired[list[str]]
+    """Tasks whose runs end within milliseconds."""
     sequence: NotRequired[int]
     """Number of the poll. Raise it for each new poll, which ends any earlier one. Repeat it after an error, to get
     the same runs. A request with 0 only reports."""
@@ -2239,6 +2316,10 @@ class TaskRunResponse(TypedDict):
     """Seconds without a heartbeat after which the run is redelivered."""
     holds_lock: bool
     """True if the worker must stop the task before its lease runs out."""
+    is_suspect: bool
+    """True if it may have crashed its workers. Run one such run at a time, and report others as `rejected`."""
+    max_retries: int
+    """Retries that the job allows."""
 
 
 class TaskAttempt(TypedDict):
@@ -2260,7 +2341,7 @@ class PollResponse(TypedDict):
     waited_s: float
     """Leases count from this many seconds after the request was sent, or later."""
     is_current: bool
-    """False if `release` is not the current release. Register it again every 30 s."""
+    """False while other releases are alive or have left something behind. Register `release` every 30 s then."""
 
 
 class PreviewResponse(TypedDict):
@@ -2289,6 +2370,15 @@ class PurgeResponse(TypedDict):
     """Node ID."""
     revoked: int
     """Number of runs that the node held."""
+
+
+class PurgedResponse(TypedDict):
+    """The progress of a purge."""
+
+    deleted: int
+    """Calls that this request has deleted."""
+    next_cursor: str | None
+    """Send this as `cursor` to continue, or null at the end."""
 
 
 class RedrivenResponse(TypedDict):
@@ -2323,18 +2413,18 @@ class ReleaseRequest(TypedDict):
     tasks: list[TaskDeclaration]
     """All tasks."""
     schedules: NotRequired[list[JobRequest]]
-    """All schedules, each named APPLICATION.TASK with `:` for the dots in TASK. Others are deleted."""
+    """All schedules, each named APPLICATION.TASK with `:` for the dots in TASK."""
     force: NotRequired[bool]
-    """Make it the newest release, even while a newer one is alive."""
+    """Make it the newest release, and delete the schedules that it lacks at once."""
 
 
 class ReleaseResponse(TypedDict):
     """The effect of a registration."""
 
     is_current: bool
-    """False if nothing was changed, because a newer release is alive."""
+    """False if a newer release is alive. That one defines the tasks that both have."""
     current_release: str
-    """The release whose schedules and limits apply."""
+    """The newest release that is alive."""
     saved: list[str]
     """Names of the schedules that were created or changed."""
     deleted: list[str]
@@ -2972,3 +3062,5 @@ class TaskOptions(TypedDict):
     """Number of runs to keep per job. Defaults to the team's setting, or no limit."""
     keep_days: NotRequired[timedelta | float | str | None]
     """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
+    queue: NotRequired[str | None]
+    """Queue, which selects the workers. Defaults to `default`."""

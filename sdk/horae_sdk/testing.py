@@ -3,7 +3,6 @@
 import asyncio
 import inspect
 import json
-import re
 import traceback
 import uuid
 from collections.abc import Iterator
@@ -21,10 +20,9 @@ from horae_sdk.tasks.context import CURRENT_RUN, Run
 from horae_sdk.tasks.jobs import Jobs
 from horae_sdk.tasks.status import NOT_STORED
 from horae_sdk.tasks.task import Key, Scheduled, Task
+from horae_sdk.tasks.times import seconds_of
 
-_UNITS_S = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
-_NUMBER = r"(?:[0-9]+\.?[0-9]*|\.[0-9]+)"
-_TERM = re.compile(rf"({_NUMBER})({'|'.join(_UNITS_S)})")
+DEFAULT_RETRIES = 3
 
 
 @pytest.fixture
@@ -43,6 +41,7 @@ class FakeCluster:
         """The stored jobs by name, with the fields that the application has set."""
         self._runs: dict[str, dict[str, Any]] = {}
         """The job and the run of each one-off that has started, by name."""
+        self._times_run: set[tuple[str, str]] = set()
         self.client = Client("http://horae.invalid", token="", transport=httpx.MockTransport(self._respond))
 
     def scheduled(self, task: Task[..., Any]) -> list[Scheduled]:
@@ -74,18 +73,31 @@ class FakeCluster:
 
     @contextmanager
     def _running(self, task: Task[..., Any], key: Key | None, attempt: int) -> Iterator[tuple[Any, Any]]:
-        name, job, due_at, stored = task.jobs.name(task.name, str(key)), None, datetime.now(UTC), {}
+        name, job, due_at = task.jobs.name(task.name, str(key)), None, datetime.now(UTC)
+        stored = task.jobs.schedules.get(task.name, {}).get("args", {})
         if key is not None:
             if (job := self.jobs.get(name)) is None:
                 keys = [scheduled.key for scheduled in self.scheduled(task)]
                 raise LookupError(f"{task.name} is not scheduled with the key {key!r}. Its keys are {keys}.")
             due_at, stored = datetime.fromisoformat(job["run_at"]), job["args"]
         run_id = (uuid.uuid4() if job is None else uuid.uuid5(uuid.UUID(job["job_id"]), job["run_at"])).hex
-        previous = CURRENT_RUN.set(Run(run_id=run_id, attempt=attempt, due_at=due_at, fence_token=attempt))
+        max_retries = (job or task.options).get("max_retries")
+        current = Run(
+            run_id=run_id,
+            attempt=attempt,
+            due_at=due_at,
+            fence_token=attempt,
+            task=task.name,
+            key=None if key is None else str(key),
+            retries=attempt - 1,
+            max_retries=DEFAULT_RETRIES if max_retries is None else max_retries,
+        )
+        previous = CURRENT_RUN.set(current)
         run: dict[str, Any] = {"run_id": run_id, "state": "running", "attempt": attempt, "attempts": []}
         run["started_at"] = datetime.now(UTC).isoformat()
         if job is not None:
             self._runs[name] = {"job": job, "run": run}
+            self._times_run.add((name, job["run_at"]))
 
         def succeed(value: object) -> object:
             run.update(state="succeeded", attempts=[{"attempt": attempt}])
@@ -112,6 +124,12 @@ class FakeCluster:
         resource, _, segment = request.url.raw_path.decode().partition("?")[0].removeprefix("/v1/").partition("/")
         if resource == "jobs:validate":
             return httpx.Response(200, json={})
+        if resource == "jobs:batch":
+            jobs = list(map(json.loads, request.content.splitlines()))
+            return httpx.Response(200, content=b"\n".join(self._put(job["name"], job).content for job in jobs))
+        if resource == "jobs" and request.method == "POST":
+            job = json.loads(request.content)
+            return self._put(job["name"], job)
         if resource == "runs":
             return httpx.Response(200)  # pytest captures the output.
         if resource == "applications":
@@ -137,7 +155,7 @@ class FakeCluster:
 
     def _register(self, application: str, release: dict[str, Any]) -> httpx.Response:
         schedules = {job["name"]: job for job in release["schedules"]}
-        for name in self.jobs.keys() - schedules.keys():
+        for name in self.jobs.keys() - schedules.keys() if release["force"] else ():
             if self.jobs[name].get("schedule") and self.jobs[name]["target"].get("application") == application:
                 del self.jobs[name]
         for name, job in schedules.items():
@@ -146,25 +164,19 @@ class FakeCluster:
 
     def _put(self, name: str, job: dict[str, Any]) -> httpx.Response:
         if (delay := job.pop("run_in", None)) is not None:
-            if (delay_s := _seconds(delay)) is None:
+            if (delay_s := seconds_of(delay)) is None:
                 return _invalid("run_in", "must be a duration such as 90s, 1h30m or 3d")
             job["run_at"] = (datetime.now(UTC) + timedelta(seconds=delay_s)).isoformat()
         if job.get("run_at") is not None:
             job["run_at"] = datetime.fromisoformat(job["run_at"]).astimezone(UTC).isoformat(timespec="milliseconds")
+        if delay is None and (name, job.get("run_at")) in self._times_run:
+            return httpx.Response(200, json=job)
         before = self.jobs.get(name, {"job_id": uuid.uuid4().hex, "version": 0})
         job = {"run_at": None, "args": None, "labels": {}, **job, "job_id": before["job_id"]}
         if job | {"version": before["version"]} != before:
             self.jobs[name] = job | {"version": before["version"] + 1}
         is_running = name in self._runs and self._runs.pop(name)["run"]["state"] == "running"
         return httpx.Response(200, json=self.jobs[name] | {"already_started": is_running})
-
-
-def _seconds(delay: str | float) -> float | None:
-    if not isinstance(delay, str) or re.fullmatch(_NUMBER, delay):
-        return float(delay)
-    if not delay or _TERM.sub("", delay):
-        return None
-    return sum(float(amount) * _UNITS_S[unit] for amount, unit in _TERM.findall(delay))
 
 
 def _invalid(path: str, message: str) -> httpx.Response:

@@ -15,6 +15,7 @@ from statemachine.model.limits import (
     TEAM_LENGTH_MAX,
 )
 from statemachine.model.records import ANONYMOUS, AuditEntry
+from statemachine.model.tasks import is_call, task_job_name
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import (
     Undecodable,
@@ -26,6 +27,7 @@ from statemachine.protocol.codec import (
 )
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, group_key
+from statemachine.store.tasks import application_key, decode_application
 
 Handle = Callable[[ApplyContext, c.Command], c.Reply]
 
@@ -56,17 +58,39 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
     if command.caller_id == ANONYMOUS and requires_tokens(ctx.transaction, ctx.tables):
         # The proposing node had not yet applied the entry that turned authentication on.
         return c.PlainReply(code="token_required")
-    before = _subject(ctx, inner)
+    before, is_routine = _subject(ctx, inner), _is_routine(ctx, inner)
     ctx.caller = command.caller
     reply = handle(ctx, inner)
     ctx.caller = None
     if isinstance(inner, c.CreateJobs) and isinstance(reply, c.CreateJobsReply) and reply.replies:
-        _append(ctx, command, "put_job", list(map(_create_action, inner.creates, reply.replies, strict=False)))
-    else:
+        pairs = zip(inner.creates, reply.replies, strict=True)
+        if actions := [_create_action(create, one) for create, one in pairs if not is_call(create.job)]:
+            _append(ctx, command, "put_job", actions)
+    elif not is_routine:
         verb = inner.verb if isinstance(inner, c.NoteAction) else str(type(inner).__struct_config__.tag)
         about, version = _created_id(reply) or before.about[:NAME_LENGTH_MAX], _subject(ctx, inner).version
         _append(ctx, command, verb, [(about, before.name, before.team, before.version, version, reply.code)])
     return reply
+
+
+def _is_routine(ctx: ApplyContext, command: c.Command) -> bool:
+    """Return whether a command is an application's everyday traffic, which would push all else out of the log."""
+    match command:
+        case c.PutJob():
+            return is_call(command.job) and (not command.expected_version or _is_call(ctx, command.job.job_id))
+        case c.DeleteJob():
+            return _is_call(ctx, command.job_id)
+        case c.RegisterRelease() if not (command.changes or command.force):
+            key = application_key(command.team, command.application)
+            stored = ctx.transaction.read(key, ctx.tables.applications, decode_application)
+            return stored is not None and stored.seen_ms(command.release) > 0
+        case _:
+            return False
+
+
+def _is_call(ctx: ApplyContext, job_id: str) -> bool:
+    job = ctx.job(job_id)
+    return job is not None and is_call(job)
 
 
 def _create_action(create: c.PutJob, reply: c.JobReply) -> _Action:
@@ -145,6 +169,8 @@ def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
             return _Subject(command.name, team=command.team, version=None if group is None else group.version)
         case c.RegisterRelease():
             return _Subject(command.application, f"{command.application} {command.release}", command.team)
+        case c.PauseTask() | c.ResumeTask():
+            return _Subject(command.application, task_job_name(command.application, command.task), command.team)
         case c.DeleteApplication():
             return _Subject(command.application, team=command.team)
         case c.CreateToken():

@@ -1,11 +1,13 @@
-"""Store idempotency keys, which are scoped to a team and expire after seven days."""
+"""Store idempotency keys, which are scoped to a team and expire after seven days, or an hour if they are short."""
 
 import re
 from collections.abc import Mapping
 from functools import lru_cache
 
-from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, IDEMPOTENCY_PRUNE_MAX
-from statemachine.model.records import IdempotencyEntry, Job
+from msgspec.structs import replace
+
+from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, IDEMPOTENCY_PRUNE_MAX, SHORT_KEY_KEPT_MS
+from statemachine.model.records import IdempotencyEntry
 from statemachine.protocol.codec import decode_idempotency, encode_all
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
@@ -13,23 +15,8 @@ from statemachine.store.keys import U64, pair_key
 from statemachine.store.tables import Tables
 
 _BATCH_LINE = re.compile(r"(.*):([1-9][0-9]{0,5})")
-
-
-def completion_key(job: Job) -> str | None:
-    """Return the key under which the completion of a job is remembered, if it is. No client can send such a key."""
-    return f"{job.run_at_ms}\n{job.name}\n" if job.is_put_by_name else None
-
-
-def last_job_key(name: str) -> str:
-    """Return the key of the last completed job of a task that had this name. No client can send such a key."""
-    return f"\n{name}\n"
-
-
-def replace_idempotency_entry(ctx: ApplyContext, team: str, key: str, entry: IdempotencyEntry) -> None:
-    """Store a `last_job_key`, which may be in use."""
-    if (earlier := find_idempotency_entry(ctx, team, key)) is not None:
-        ctx.transaction.delete(U64.pack(earlier.created_ms) + pair_key(team, key), db=ctx.tables.idempotency_times)
-    store_idempotency_entry(ctx, team, key, entry)
+SHORT_PREFIX = "horae-retry-"
+"""The start of a key that only covers the retries of one call, as those that the SDK makes up."""
 
 
 def find_idempotency_entry(ctx: ApplyContext, team: str, key: str | None) -> IdempotencyEntry | None:
@@ -70,15 +57,18 @@ def store_idempotency_entries(ctx: ApplyContext, entries: Mapping[tuple[str, str
     """
     transaction, tables, cutoff_ms = ctx.transaction, ctx.tables, ctx.age_cutoff_ms(IDEMPOTENCY_KEPT_MS)
     row_keys = [_line_key(team, key) or pair_key(team, key) for team, key in entries]
-    for row_key in row_keys:
+    for _ in row_keys:
         if not _prune(ctx, cutoff_ms):
             break
-        if (expired := transaction.read(row_key, tables.idempotency, decode_idempotency)) is not None:
-            # Pruning its time index row would delete the new entry.
-            transaction.delete(U64.pack(expired.created_ms) + row_key, db=tables.idempotency_times)
-    transaction.put_all(zip(row_keys, encode_all(entries.values()), strict=True), db=tables.idempotency)
-    now = U64.pack(ctx.now_ms)
-    transaction.put_all([(now + row_key, b"") for row_key in row_keys], db=tables.idempotency_times)
+    dated = [_backdated(entry) if key.startswith(SHORT_PREFIX) else entry for (_, key), entry in entries.items()]
+    transaction.put_all(zip(row_keys, encode_all(dated), strict=True), db=tables.idempotency)
+    time_keys = [U64.pack(entry.created_ms) + row_key for entry, row_key in zip(dated, row_keys, strict=True)]
+    transaction.put_all([(time_key, b"") for time_key in time_keys], db=tables.idempotency_times)
+
+
+def _backdated(entry: IdempotencyEntry) -> IdempotencyEntry:
+    """Make an entry so old that it expires after SHORT_KEY_KEPT_MS. All keys can then share one index and one limit."""
+    return replace(entry, created_ms=max(entry.created_ms - IDEMPOTENCY_KEPT_MS + SHORT_KEY_KEPT_MS, 0))
 
 
 def _prune(ctx: ApplyContext, cutoff_ms: int) -> bool:
@@ -88,5 +78,13 @@ def _prune(ctx: ApplyContext, cutoff_ms: int) -> bool:
         if not cursor.first() or U64.unpack_from(time_key := cursor.key())[0] > cutoff_ms:
             return False
         cursor.delete()
-        ctx.transaction.delete(time_key[U64.size :], db=ctx.tables.idempotency)
+        forget_entry(ctx, time_key)
     return True
+
+
+def forget_entry(ctx: ApplyContext, time_key: bytes) -> None:
+    """Delete the entry with this time and row key, unless a later one has replaced it."""
+    row_key = time_key[U64.size :]
+    entry = ctx.transaction.read(row_key, ctx.tables.idempotency, decode_idempotency)
+    if entry is not None and entry.created_ms == U64.unpack_from(time_key)[0]:
+        ctx.transaction.delete(row_key, db=ctx.tables.idempotency)

@@ -47,7 +47,6 @@ from statemachine.store.keys import (
 from statemachine.store.sessions import NodeState
 from statemachine.successes import previous_success_ms
 
-_NODE, _CLAIM = RunKind.NODE, Transition.CLAIM  # see runs/lifecycle.py
 _DUE, _AHEAD, _STALE = range(3)
 """Lane categories in dispatch order: the first run is due, is in the future, or was queued before node tags changed."""
 
@@ -309,7 +308,7 @@ class _Dispatcher:
             team.discarded += extra
         if (
             skip_if_obsolete(ctx, run)
-            or (run.kind is _NODE and end_if_unmatched(ctx, run))
+            or (run.kind is RunKind.NODE and end_if_unmatched(ctx, run))
             or (ctx.destinations.has_any and destinations.hold_back(ctx, run))
         ):
             pass
@@ -390,7 +389,7 @@ def claim(ctx: ApplyContext, run: Run, session: Session) -> None:
     claimed = change(
         ctx,
         run,
-        _CLAIM,
+        Transition.CLAIM,
         node=session.node,
         session=session.incarnation,
         token=token,

@@ -29,8 +29,6 @@ from statemachine.store.manifest import file_key, read_history_status
 from statemachine.store.schedule_cursor import last_version
 from statemachine.store.tables import HISTORY_KEY, Tables
 
-_TICK, _SKIPPED, _DEAD = RunKind.SCHEDULED, RunState.SKIPPED, RunState.DEAD  # see runs/lifecycle.py
-
 
 class StoredRun(NamedTuple):
     """A run, and the CRC-32 and size of its stored bytes. ArchiveRuns compares the CRC-32."""
@@ -57,11 +55,11 @@ def is_archivable(transaction: Transaction, tables: Tables, job: Job, run: Run, 
     if job.quarantine is not None or run.state not in FINAL_STATES or ended_ms(run) >= ended_before_ms:
         return False
     # A skipped tick may be re-armed with its fencing token, and a skipped range must not be counted twice.
-    return run.state is not _SKIPPED or not _is_needed(run, needed_from_ms(transaction, tables, job))
+    return run.state is not RunState.SKIPPED or not _is_needed(run, needed_from_ms(transaction, tables, job))
 
 
 def _is_needed(run: Run, needed_ms: int | None) -> bool:
-    return run.kind is _TICK and needed_ms is not None and run.due_ms >= needed_ms
+    return run.kind is RunKind.SCHEDULED and needed_ms is not None and run.due_ms >= needed_ms
 
 
 # Applying
@@ -121,14 +119,14 @@ def _delete_runs(ctx: ApplyContext, job_id: str, runs: list[Run], doubted_ms: in
     runs = [run for run in runs if is_archivable(transaction, tables, job, run, before_ms)]
     needed_ms = earliest_ms(revisited_from_ms(transaction, tables, job), doubted_ms)
     for run in runs:
-        if run.kind is _TICK:
+        if run.kind is RunKind.SCHEDULED:
             _delete_stubs(ctx, job_id, run.due_ms if needed_ms is None else min(run.due_ms, needed_ms))
             break
     for run in runs:
         ctx.drop_run(run)
         if not _is_needed(run, needed_ms):
             _delete_row(ctx, run)
-        if run.state is _DEAD:
+        if run.state is RunState.DEAD:
             transaction.delete(dead_key(run.team, run.run_id), db=tables.dead_runs)
             compact(ctx, dead_run_of(run))
     return len(runs)
@@ -147,7 +145,7 @@ def _delete_stubs(ctx: ApplyContext, job_id: str, before_ms: int) -> None:
 
 
 def _delete_row(ctx: ApplyContext, run: Run) -> None:
-    if run.kind is _TICK:
+    if run.kind is RunKind.SCHEDULED:
         ctx.rows(run.job_id).delete_tick(run.due_ms)
     else:
         key = parse_run_id(run.run_id)

@@ -14,6 +14,13 @@ from msgspec.structs import replace
 from statemachine.history.activity import NO_TEAM, record_activity
 from statemachine.history.missed_ticks import is_expected_loss, joined, missed_in
 from statemachine.history.notifications import enqueue_notification, events_of, has_output, with_notified
+from statemachine.history.task_results import (
+    alerts_by_task,
+    count_results,
+    end_incident,
+    is_repeated_alert,
+    task_name_of,
+)
 from statemachine.jobs.post_run import run_post_run_actions
 from statemachine.model.health import health_of, is_failure, job_error_of, lateness_after
 from statemachine.model.job_spec import Notify, NotifyEvent
@@ -30,6 +37,7 @@ from statemachine.model.records import (
     Run,
     RunState,
 )
+from statemachine.model.targets import TaskTarget
 from statemachine.protocol.codec import decode_stats, encode
 from statemachine.store.apply_context import NO_TIME, ApplyContext
 from statemachine.store.errors import best_effort
@@ -86,6 +94,8 @@ def roll_up_excess(ctx: ApplyContext) -> None:
 def _roll_up_job(ctx: ApplyContext, job: Job, stats: JobStats, entries: Sequence[RollupEntry]) -> JobStats:
     """Act on the entries of a live or deleted job, and return its new statistics."""
     notify = ctx.notify_of(job)
+    if type(job.target) is TaskTarget:
+        count_results(ctx, job, entries)
     for entry in entries:
         stats = with_rollup_entry(stats, entry)
         if notify is not None:
@@ -132,9 +142,19 @@ def _notify(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, entry:
         if key is not None and entry.at_ms <= U64.unpack_from(key)[0]:
             ctx.transaction.delete(key, db=ctx.tables.alert_timers)
     is_success = entry.kind == "ended" and entry.state is RunState.SUCCEEDED
+    if is_success and alerts_by_task(job, notify):
+        _notify_task_recovery(ctx, job, notify, entry)
     if (watched or entry.reason == UNAVAILABLE) and is_success == stats.told_failing and entry.kind != "start_delay":
         request_alert_check(ctx, job)  # The entry may contradict the last notification, without a change of health.
     return replace(stats, told_failing=False) if is_success and not watched else stats
+
+
+def _notify_task_recovery(ctx: ApplyContext, job: Job, notify: Notify, entry: RollupEntry) -> None:
+    """Send `recovered` for the call that began the incident, by whose ID a receiver closes it."""
+    job_id = end_incident(ctx, job)
+    if job_id is not None and "recovered" in notify.on:
+        about = replace(job, job_id=job_id, name=task_name_of(job))
+        _queue(ctx, about, notify, "recovered", _NO_STATS, entry, None)
 
 
 def _keep_for_alert(ctx: ApplyContext, job: Job, stats: JobStats, missed: MissedTicks) -> None:
@@ -157,6 +177,22 @@ def queue_event(
     missed: MissedTicks | None = None,
 ) -> JobStats:
     """Queue an event for each destination. Return `stats` with it marked as sent, unless the outbox is full."""
+    if alerts_by_task(job, notify):
+        if is_repeated_alert(ctx, job, event):
+            return with_notified(stats, event, ctx.now_ms)
+        job = replace(job, name=task_name_of(job)) if event in ("dead", "unhealthy") else job
+    return _queue(ctx, job, notify, event, stats, entry, missed)
+
+
+def _queue(
+    ctx: ApplyContext,
+    job: Job,
+    notify: Notify,
+    event: NotifyEvent,
+    stats: JobStats,
+    entry: RollupEntry,
+    missed: MissedTicks | None,
+) -> JobStats:
     for notification in _per_destination(ctx, notify, _notification(job, notify, event, stats, entry), entry):
         # A webhook that lists its events gets each on its own, as before digests existed. Output cannot be summarized.
         may_digest = event != "output" and (notification.to is not None or is_watched(ctx, job))

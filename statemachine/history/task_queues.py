@@ -70,4 +70,5 @@ def _check(ctx: ApplyContext, row: QueueRow) -> None:
     wait = task_wait(run, ctx.tasks[row.task], team, held, ctx.now_ms, has_worker=has_worker(ctx, row.task))
     if (waits := with_wait(run, wait)) != run.waits:
         ctx.put_run(run := replace(run, waits=waits))
-    note_late(ctx, job, run)
+    if wait.cause != "task_paused":
+        note_late(ctx, job, run)

@@ -40,7 +40,6 @@ from statemachine.store.keys import SEPARATOR, run_id_of
 from statemachine.store.schedule_cursor import is_archived_tick, set_next_due
 from statemachine.store.shelves import shelf_of
 
-_QUEUED = RunState.QUEUED  # see runs/lifecycle.py
 _is_catch_up = attrgetter("catch_up")
 
 
@@ -190,7 +189,7 @@ def _create_run(ctx: ApplyContext, job: Job, tick: FireRun, first_ms: int) -> No
     if before is None:
         if (tick.due_ms < ctx.now_ms or _may_be_rewound(ctx, job)) and is_archived_tick(ctx, job.job_id, tick.due_ms):
             return
-        if run.state is _QUEUED or tick.due_ms != first_ms or not may_release_early(ctx, job, run):
+        if run.state is RunState.QUEUED or tick.due_ms != first_ms or not may_release_early(ctx, job, run):
             create(ctx, run)
         else:
             early = replace(run, state=RunState.QUEUED, lane=lane_of(ctx, job), rearm_release_ms=run.release_ms)

@@ -7,8 +7,9 @@ from typing import Any
 import msgspec
 
 from statemachine.access.grants import GrantKey, grant_key, missing_grant
-from statemachine.access.idempotency import completion_key, find_idempotency_entry, store_idempotency_entries
+from statemachine.access.idempotency import find_idempotency_entry, store_idempotency_entries
 from statemachine.jobs.calendars import add_calendar_refs, unknown_calendar
+from statemachine.jobs.completed import completion_key
 from statemachine.jobs.groups import has_unknown_group
 from statemachine.jobs.indexes import index_jobs, job_id_by_name, team_name_key
 from statemachine.jobs.update import update_job, update_rejection

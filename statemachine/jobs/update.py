@@ -5,12 +5,12 @@ import msgspec
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs
 from statemachine.jobs.groups import count_attempts_in_group
 from statemachine.jobs.indexes import index_jobs, job_id_by_name, unindex_job
+from statemachine.jobs.moves import leave_old_time, may_have_started, succession
 from statemachine.jobs.skips import record_moved_tick, revisits_skipped_range
 from statemachine.jobs.versions import archive, store_idempotency_key
 from statemachine.model.records import (
     PAUSE_FIELDS,
     Job,
-    RunState,
     has_concurrency_limit,
     has_same_timeline,
     is_same_definition,
@@ -23,12 +23,9 @@ from statemachine.runs.max_runs import delete_budget
 from statemachine.runs.overlap.admission import mark_active_runs
 from statemachine.runs.release import retry_at_once
 from statemachine.runs.scopes import has_active_runs
-from statemachine.runs.supersede import has_moved, supersede
 from statemachine.runs.ticks.withdrawals import withdraw_for_edit
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.checksums import Transaction
-from statemachine.store.job_health import read_stats
-from statemachine.store.keys import run_id_of
 from statemachine.store.schedule_cursor import (
     clear_next_due,
     first_unrecorded,
@@ -53,7 +50,7 @@ def update_rejection(ctx: ApplyContext, command: PutJob) -> JobReply | None:
         return JobReply(code="name_taken")
     if _hides_active_runs(ctx.transaction, ctx.tables, before, job):
         return JobReply(code="runs_active")
-    if command.unless_started and _may_have_started(ctx, before):
+    if command.unless_started and may_have_started(ctx, before):
         return JobReply(code="already_started")
     if not _is_accounted_for(ctx, before, command) or revisits_skipped_range(ctx, before, job.first_due_ms):
         return JobReply(code="not_due", job_id=job.job_id, version=before.version)
@@ -64,14 +61,6 @@ def _hides_active_runs(transaction: Transaction, tables: Tables, before: Job, jo
     """Return whether new runs would not see the active ones, because overlap is checked per job or per node."""
     is_rescoped = before.all_nodes != job.all_nodes and has_concurrency_limit(job)
     return is_rescoped and has_active_runs(transaction, tables, job.job_id)
-
-
-def _may_have_started(ctx: ApplyContext, job: Job) -> bool:
-    """Return whether it is too late to move a one-off job. A claim counts, because only its holder knows."""
-    run = ctx.run(run_id := run_id_of(job.job_id, job.run_at_ms or 0))
-    if run is None:  # It was archived, or never fired.
-        return read_stats(ctx.transaction, ctx.tables, job.job_id).last_success_run_id == run_id
-    return run.state in (RunState.CLAIMED, RunState.RUNNING, RunState.SUCCEEDED)
 
 
 def _is_accounted_for(ctx: ApplyContext, before: Job, command: PutJob) -> bool:
@@ -120,7 +109,7 @@ def _stop_firing(ctx: ApplyContext, job: Job) -> Job:
 def _next_version(ctx: ApplyContext, job: Job, before: Job) -> Job:
     """Return the proposed job with the fields that only the state machine sets."""
     is_described = is_same_for_runs(job, before) and not is_same_definition(job, before)
-    kept = {name: getattr(before, name) for name in PAUSE_FIELDS}
+    kept = {name: getattr(before, name) for name in PAUSE_FIELDS} | succession(ctx, before, job)
     return msgspec.structs.replace(job, change="describe" if is_described else "edit", updated_by=ctx.caller, **kept)
 
 
@@ -152,17 +141,10 @@ def _start_firing(ctx: ApplyContext, job: Job) -> int | None:
 
 def _adapt_runs(ctx: ApplyContext, job: Job, before: Job) -> None:
     """Do what cannot wait until each unfinished run is next visited."""
-    _skip_moved_run(ctx, before, job)
+    leave_old_time(ctx, before, job)
     if has_concurrency_limit(job) and not has_concurrency_limit(before):
         mark_active_runs(ctx, job)
     if job.group not in (None, before.group):
         count_attempts_in_group(ctx, job)
     if (job.target, job.run_on) != (before.target, before.run_on):  # A backoff or Retry-After was for the old ones.
         retry_at_once(ctx, job)
-
-
-def _skip_moved_run(ctx: ApplyContext, before: Job, job: Job) -> None:
-    """End the waiting run of a one-off job that has a new time, so that it cannot block the new run."""
-    run = None if before.run_at_ms is None else ctx.run(run_id_of(job.job_id, before.run_at_ms))
-    if run and run.state in (RunState.SCHEDULED, RunState.QUEUED, RunState.RETRYING) and has_moved(ctx, job, run):
-        supersede(ctx, run)

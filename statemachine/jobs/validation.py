@@ -18,7 +18,7 @@ from statemachine.model.limits import (
     WORD_LENGTH_MAX,
 )
 from statemachine.model.records import Job
-from statemachine.model.targets import APPLICATION_NAME, TASK_NAME, TaskTarget
+from statemachine.model.targets import APPLICATION_NAME, QUEUE_NAME, TASK_NAME, TaskTarget
 
 _JOB_ID = re.compile(JOB_ID_PATTERN, re.ASCII)
 _TIME_FIELDS = ("created_ms", "updated_ms", "starts_at_ms", "ends_at_ms", "first_due_ms", "run_at_ms")
@@ -40,6 +40,7 @@ def task_errors(job: JobSpec, target: TaskTarget) -> list[ErrorAt]:
     return [
         *APPLICATION_NAME.errors("target.application", target.application),
         *TASK_NAME.errors("target.task", target.task),
+        *(() if target.queue is None else QUEUE_NAME.errors("target.queue", target.queue)),
         *((name, message) for name in ("run_on", "all_nodes") if getattr(job, name)),
     ]
 

@@ -381,6 +381,9 @@ SCAN_TEAMS_MAX = 16
 REDEFINED_ROWS_MAX = 32
 """Number of a job's newest scheduled and other runs that a change or deletion supersedes immediately."""
 IDEMPOTENCY_KEPT_MS = 7 * 24 * 3600 * 1000
+SHORT_KEY_KEPT_MS = 3600 * 1000
+REMEMBERED_RUNS_MAX = 10_000_000
+"""The finished one-offs that are remembered for each team (jobs/completed.py)."""
 IDEMPOTENCY_PRUNE_MAX = 2
 """Expired keys removed per new key: more than one, so the table can shrink."""
 MISSED_GATHER_MS = 5_000
@@ -415,6 +418,17 @@ APPLICATION_TASKS_MAX = 500
 APPLICATION_SCHEDULES_MAX = 200
 APPLICATION_WORKERS_MAX = 1_000
 RELEASES_KEPT = 50
+DECLARED_TASKS_MAX = 2 * APPLICATION_TASKS_MAX
+"""The tasks that an application's live releases may declare together."""
+DECLARATION_KEPT_MS = 120_000
+"""The time for which a schedule or a task stays after a worker has last declared it."""
+TASK_LANES_MAX = 12 * APPLICATION_TASKS_MAX
+"""The combinations of task, queue and priority with waiting runs that a poll looks at."""
+POLL_QUEUES_MAX = 32
+TASK_RATE_MINUTES = 5
+"""The whole minutes over which a task's rates are averaged."""
+TASK_RECOVERY_MS = 300_000
+"""The time without a new alert after which a success ends a task's incident."""
 POLL_RUNS_MAX = 100
 """Runs that one poll may take, and results that it may report."""
 POLL_HEARTBEATS_MAX = 1_000

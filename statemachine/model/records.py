@@ -188,6 +188,12 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The rest of the job's timeline, oldest first: the schedules that had unfired ticks at the last edit."""
     is_completed: Annotated[bool, OMIT_DEFAULT] = False
     """True if `after_completion` has deleted the job, rather than a request."""
+    requested_ms: Annotated[int | None, OMIT_DEFAULT] = None
+    """The time that a task's caller gave, if it had passed. `run_at_ms` is then the time of the request."""
+    inherited_ms: Annotated[int | None, OMIT_DEFAULT] = None
+    """The place in line that a one-off had when it was moved (jobs/moves.py)."""
+    earlier_run_id: Annotated[str | None, OMIT_DEFAULT] = None
+    """The run of an earlier time that a node or worker held when the one-off was moved."""
 
     @property
     def target_type(self) -> str:
@@ -220,6 +226,8 @@ _SERVER_FIELDS = (
     "restored_version",
     "earlier_schedules",
     "is_completed",
+    "inherited_ms",
+    "earlier_run_id",
     *PAUSE_FIELDS,
 )
 """Job fields that a request cannot set."""
@@ -304,8 +312,8 @@ class AttemptClaim(NamedTuple):
     token: int
 
 
-Answer = Literal["rate_limit", "outage", "no_retry_code", "no_retry_header"]
-"""The answers of a target that change how its run is retried."""
+Answer = Literal["rate_limit", "outage", "no_retry_code", "no_retry_header", "rejected"]
+"""The answers of a target that change how its run is retried. `rejected` is from a task worker that did not start."""
 
 
 class Ending(Record, frozen=True, kw_only=True):
@@ -451,6 +459,7 @@ WaitCause = Literal[
     "no_task_worker",
     "task_workers_busy",
     "task_concurrency",
+    "task_paused",
 ]
 
 
@@ -552,7 +561,7 @@ class Run(Record, frozen=True, kw_only=True):
     catch_up: bool = False
     """True for a missed tick that is being caught up. It runs alone, and newer ticks wait for it."""
     overlap_policy: OverlapPolicy | None = None
-    """Overrides the job's policy in a manual run."""
+    """Overrides the job's policy in a manual run, or in a moved one-off's run that must wait for the earlier one."""
     start_by_ms: int | None = None
     """Start deadline. A run that has not started by then is skipped."""
     end_by_ms: int | None = None

@@ -438,6 +438,10 @@ class NameRule(NamedTuple):
 APPLICATION_NAME = NameRule(
     r"[a-z0-9][a-z0-9_@-]{0,63}", "1 to 64 lowercase letters, digits, '_', '@' or '-', starting with a letter or digit"
 )
+DEFAULT_QUEUE = "default"
+QUEUE_NAME = NameRule(
+    r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}", "1 to 64 letters, digits, '_', '.' or '-', not starting with '.' or '-'"
+)
 TASK_NAME = NameRule(
     r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}", "1 to 128 letters, digits, '_', '.' or '-', not starting with '.' or '-'"
 )
@@ -450,6 +454,11 @@ class TaskTarget(BaseTarget, frozen=True, kw_only=True, tag="task"):
 
     application: Annotated[str, doc("Application whose workers run the task.", "Application", max_length=64)]
     task: Annotated[str, doc("Name of the task, which receives `args`.", "Task", max_length=128)]
+    queue: Annotated[
+        str | None,
+        doc("Queue, which selects the workers. Defaults to `default`.", "Queue", max_length=64),
+        OMIT_DEFAULT,
+    ] = None
 
 
 class NoopTarget(BaseTarget, frozen=True, kw_only=True, tag="noop"):

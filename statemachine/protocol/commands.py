@@ -21,6 +21,7 @@ from statemachine.model.limits import (
     ARGS_BYTES_MAX,
     BACKFILL_SLICE_MAX,
     CALENDAR_NAME_LENGTH_MAX,
+    DECLARED_TASKS_MAX,
     DETAIL_LENGTH_MAX,
     DIGEST_BYTES_MAX,
     GROUP_NAME_LENGTH_MAX,
@@ -36,6 +37,7 @@ from statemachine.model.limits import (
     NODE_LENGTH_MAX,
     NONCE_LENGTH_MAX,
     POLL_HEARTBEATS_MAX,
+    POLL_QUEUES_MAX,
     POLL_RUNS_MAX,
     PRUNED_BACKFILLS_MAX,
     PRUNED_RUNS_MAX,
@@ -662,7 +664,7 @@ class LeaseReply(Reply, frozen=True, kw_only=True, tag="lease"):
 
 # Tasks
 
-TaskOutcome = Literal["succeeded", "failed", "timed_out", "interrupted", "lost"]
+TaskOutcome = Literal["succeeded", "failed", "timed_out", "interrupted", "lost", "rejected", "returned"]
 
 
 class TaskResult(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
@@ -696,6 +698,11 @@ class PollTasks(Command, frozen=True, kw_only=True, tag="poll_tasks"):
     results: Annotated[tuple[TaskResult, ...], Meta(max_length=POLL_RUNS_MAX)] = ()
     heartbeats: Annotated[tuple[Heartbeat, ...], Meta(max_length=POLL_HEARTBEATS_MAX)] = ()
     is_leaving: bool = False
+    queues: Annotated[tuple[TaskName, ...], Meta(max_length=POLL_QUEUES_MAX), OMIT_DEFAULT] = ()
+    """The queues from which the worker takes runs, or none for all."""
+    ahead: Annotated[int, Meta(ge=0, le=POLL_RUNS_MAX), OMIT_DEFAULT] = 0
+    quick_tasks: Annotated[tuple[TaskName, ...], Meta(max_length=APPLICATION_TASKS_MAX), OMIT_DEFAULT] = ()
+    """Up to `ahead` further runs of these tasks may wait in the worker for a slot."""
 
 
 class PulledRun(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
@@ -712,6 +719,8 @@ class PulledRun(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     kill_grace_s: float
     lease_s: float
     holds_lock: bool
+    max_retries: int
+    losses: int
 
 
 class PollReply(Reply, frozen=True, kw_only=True, tag="poll"):
@@ -725,9 +734,10 @@ class PollReply(Reply, frozen=True, kw_only=True, tag="poll"):
 
 
 class RegisterRelease(Command, frozen=True, kw_only=True, tag="register_release"):
-    """Change an application's schedules, and make a release its current one. `tasks` has each task's limit.
+    """Change an application's schedules and declare tasks, each with its limit.
 
-    Rejected with `version_conflict` if the application has another version or, without `force`, a newer live release.
+    The release becomes the current one, unless a newer one is alive and `force` is not set. Rejected with
+    `version_conflict` if the application has another version.
     Each change must be about another job. If one is rejected, nothing changes, and the reply is that change's.
     """
 
@@ -740,6 +750,28 @@ class RegisterRelease(Command, frozen=True, kw_only=True, tag="register_release"
     changes: Annotated[tuple[PutJob | DeleteJob, ...], Meta(max_length=2 * APPLICATION_SCHEDULES_MAX)] = ()
     expected_version: Count = 0
     force: bool = False
+    scheduled: Annotated[tuple[TaskName, ...], Meta(max_length=APPLICATION_SCHEDULES_MAX), OMIT_DEFAULT] = ()
+    """The tasks for which the release has a schedule."""
+    dropped: Annotated[tuple[TaskName, ...], Meta(max_length=DECLARED_TASKS_MAX), OMIT_DEFAULT] = ()
+    """The tasks that no live release declares."""
+    has_leftovers: Annotated[bool, OMIT_DEFAULT] = False
+
+
+class PauseTask(Command, frozen=True, kw_only=True, tag="pause_task"):
+    """Keep workers from taking a task's runs. Idempotent. Rejected with `unknown_task`."""
+
+    team: TeamName
+    application: ApplicationName
+    task: TaskName
+    reason: Reason | None = None
+
+
+class ResumeTask(Command, frozen=True, kw_only=True, tag="resume_task"):
+    """End the pause of a task. Idempotent. Rejected with `unknown_task`."""
+
+    team: TeamName
+    application: ApplicationName
+    task: TaskName
 
 
 class DeleteApplication(Command, frozen=True, kw_only=True, tag="delete_application"):
@@ -1206,6 +1238,8 @@ AuditedCommand = (
     | PutGroup
     | DeleteGroup
     | RegisterRelease
+    | PauseTask
+    | ResumeTask
     | DeleteApplication
     | CreateToken
     | RevokeToken
@@ -1248,6 +1282,8 @@ AnyCommand = (
     | Complete
     | PollTasks
     | RegisterRelease
+    | PauseTask
+    | ResumeTask
     | DeleteApplication
     | CancelRun
     | Deadline
@@ -1349,6 +1385,7 @@ ERROR_CODES = {
     "jobs_limit": "the team has reached its job limit",
     "teams_limit": "the cluster has reached its team limit",
     "name_taken": "another job of the team has this name",
+    "unknown_task": "no release declares the task, and no job names it",
     "already_started": "the run of the one-off job is claimed, is running or has succeeded",
     "runs_active": "all_nodes cannot change while runs count towards the job's concurrency limit",
     "unknown_backfill": "no such backfill",

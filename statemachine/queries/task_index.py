@@ -1,11 +1,11 @@
 """Read applications, their tasks, workers and queues."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from heapq import merge
 from itertools import groupby, islice
 from typing import Any, NamedTuple
 
-from statemachine.model.limits import INT_MAX, TASK_WORKER_SILENT_MS
+from statemachine.model.limits import DECLARATION_KEPT_MS, TASK_LANES_MAX, TASK_WORKER_SILENT_MS
 from statemachine.model.tasks import Application, Task, TaskWorker, task_checksum
 from statemachine.model.timekeeping import age_cutoff_ms
 from statemachine.store.apply_context import read_gaps
@@ -18,7 +18,6 @@ from statemachine.store.tasks import (
     decode_task,
     decode_task_worker,
     queue_heads,
-    task_key,
 )
 
 FUTURE_COUNTED_MAX = 1_000
@@ -63,6 +62,10 @@ class TaskIndex(TableReader):
     def silent_until_ms(self, now_ms: int) -> int:
         """Return the time after which a worker or a release must have been seen to count as alive."""
         return age_cutoff_ms(read_gaps(self._transaction, self._tables), now_ms, TASK_WORKER_SILENT_MS)
+
+    def undeclared_until_ms(self, now_ms: int) -> int:
+        """Return the time after which a task or a schedule must have been declared in order to stay."""
+        return age_cutoff_ms(read_gaps(self._transaction, self._tables), now_ms, DECLARATION_KEPT_MS)
 
     def worker(self, application: bytes, name: str) -> TaskWorker | None:
         return self._transaction.read(application + name.encode(), self._tables.task_workers, decode_task_worker)
@@ -115,12 +118,16 @@ class TaskIndex(TableReader):
             backlogs[task], start = self.backlog(task, now_ms).runs, task + LANE_END
         return sum(backlogs.values())
 
-    def next_rows(self, application: bytes, names: Iterable[str], now_ms: int) -> Iterator[QueueRow]:
-        """Yield the due rows for which these tasks have room, and the first future row of each priority."""
-        for head in queue_heads(self._transaction, self._tables, (task_key(application, name) for name in names)):
-            task = self.task(head.task)
-            room = max((task.max_concurrent or INT_MAX) - task.running, 0)
-            for key, _ in islice(self._transaction.rows(head.lane, db=self._tables.task_queue), room):
-                yield (row := QueueRow.of(key))
-                if row.queue_ms > now_ms:
-                    break
+    def lane_heads(self, application: bytes) -> Iterator[QueueRow]:
+        """Yield the first row of each lane of an application."""
+        start = application
+        for _ in range(TASK_LANES_MAX):
+            if (found := next(self._transaction.rows(application, start, db=self._tables.task_queue), None)) is None:
+                return
+            yield (head := QueueRow.of(found[0]))
+            start = head.lane + LANE_END
+
+    def next_rows(self, head: QueueRow) -> Iterator[QueueRow]:
+        """Yield the rows of a lane for which its task's limit has room."""
+        rows = islice(self._transaction.rows(head.lane, db=self._tables.task_queue), self.task(head.task).room)
+        return (QueueRow.of(key) for key, _ in rows)

@@ -10,7 +10,6 @@ from statemachine.model.records import FINAL_STATES, UNAVAILABLE, Job, RollupEnt
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.schedule_cursor import request_completion_check
 
-_NODE, _CLAIMED = RunKind.NODE, RunState.CLAIMED  # see lifecycle.py
 _GAVE_UP = ("misfire", "deadline", "node_unavailable")
 """The reasons with which a run ends because it has waited too long."""
 
@@ -32,10 +31,10 @@ def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
     if run.state in FINAL_STATES:
         if run.reason is not None and run.reason.startswith(_GAVE_UP):
             _record_never_started(ctx, run)
-        _record(ctx, run, "node_ended" if run.kind is _NODE else "ended", late_ms=_late_ms(before, run))
+        _record(ctx, run, "node_ended" if run.kind is RunKind.NODE else "ended", late_ms=_late_ms(before, run))
     elif run.state is RunState.RETRYING:
         _record(ctx, run, "retried", late_ms=_late_ms(before, run))
-    elif before.state in FINAL_STATES and run.kind is not _NODE:
+    elif before.state in FINAL_STATES and run.kind is not RunKind.NODE:
         _record(ctx, before, "reopened")
     elif run.state is RunState.RUNNING:
         late_ms = _late_ms(before, run)
@@ -70,7 +69,7 @@ def _record_never_started(ctx: ApplyContext, run: Run) -> None:
 def record_unavailable(ctx: ApplyContext, run: Run, error: str | None) -> None:
     """Queue a failure for a run that now waits for its destination, so that its job is failing."""
     entry = RollupEntry(run_id=run.run_id, kind="retried", state=RunState.RETRYING, at_ms=ctx.now_ms)
-    detail = f"node {run.node}: {error}" if run.kind is _NODE else error
+    detail = f"node {run.node}: {error}" if run.kind is RunKind.NODE else error
     ctx.add_rollup_entry(replace(entry, reason=UNAVAILABLE, detail=detail, attempt=run.attempt))
 
 
@@ -88,7 +87,7 @@ def _record_start_delay(ctx: ApplyContext, run: Run, late_ms: int | None) -> Non
 
 def _record(ctx: ApplyContext, run: Run, kind: RollupKind, late_ms: int | None = None) -> None:
     detail = run.attempts[-1].detail if run.attempts else None
-    if run.kind is _NODE:
+    if run.kind is RunKind.NODE:
         detail = f"node {run.node}: {detail}" if detail else f"node {run.node}"
     ctx.add_rollup_entry(
         RollupEntry(
@@ -110,6 +109,6 @@ def _late_ms(before: Run, run: Run) -> int | None:
 
     Retries are never late, because they wait for their backoff. Nor are runs that have waited for their destination.
     """
-    if before.late_noted or before.state is not _CLAIMED or before.has_started or run.started_ms is None:
+    if before.late_noted or before.state is not RunState.CLAIMED or before.has_started or run.started_ms is None:
         return None
     return None if before.destination_wait else run.started_ms - run.release_ms

@@ -19,7 +19,6 @@ from statemachine.store.keys import KIND_MASK, LANE_PINNED, LANE_SLOW, node_dige
 from statemachine.store.tasks import TASK_KIND, is_task_run, task_lane
 
 _CODES = {kind: code for code, kind in enumerate(TARGET_TYPES)}
-_FOR_NODE, _FOR_TASK_WORKER = WaitsFor.NODE, WaitsFor.TASK_WORKER  # see lifecycle.py
 
 
 def lane_of(ctx: ApplyContext, job: Job) -> bytes:
@@ -34,7 +33,7 @@ def lane_of(ctx: ApplyContext, job: Job) -> bytes:
 
 def taker_of(lane: bytes) -> WaitsFor:
     """Return what a run in this lane waits for once nothing else holds it back."""
-    return _FOR_TASK_WORKER if lane[1:2] == TASK_KIND else _FOR_NODE
+    return WaitsFor.TASK_WORKER if lane[1:2] == TASK_KIND else WaitsFor.NODE
 
 
 def waiting_fields(ctx: ApplyContext, run: Run) -> dict[str, Any]:

@@ -14,6 +14,7 @@ from statemachine.model.limits import (
     UNREACHABLE_TEXT_MAX,
 )
 from statemachine.model.records import Destination, Job, Run, RunKind, WaitsFor
+from statemachine.model.targets import TaskTarget
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.checksums import Transaction
 from statemachine.store.groups import CHANGED_JOBS
@@ -49,7 +50,9 @@ class DestinationId(NamedTuple):
 
 def destination_name(job: Job) -> str:
     """Return the name of a job's `Destination`, such as "host example.com:8443"."""
-    return (job.target.canonical_destination() or job.target_type)[:UNREACHABLE_TEXT_MAX]
+    target = job.target
+    name = f"task {target.application}.{target.task}" if type(target) is TaskTarget else target.canonical_destination()
+    return (name or job.target_type)[:UNREACHABLE_TEXT_MAX]
 
 
 def destination_of(job: Job, run: Run) -> DestinationId:

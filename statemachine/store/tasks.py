@@ -10,8 +10,9 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from statemachine.model.limits import TASK_LANES_MAX
 from statemachine.model.records import Job, Run
-from statemachine.model.targets import TaskTarget
+from statemachine.model.targets import DEFAULT_QUEUE, TaskTarget
 from statemachine.model.tasks import Application, Task, TaskWorker
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.checksums import Transaction
@@ -19,7 +20,10 @@ from statemachine.store.keys import LANE_END, SEPARATOR, U64, team_prefix
 from statemachine.store.tables import Tables
 
 TASK_KIND = bytes((TaskTarget.code,))
-"""The second byte of the lane of a task's run. The application and the task follow, each with a separator."""
+"""The second byte of the lane of a task's run. The application and the task follow, each with a separator.
+The name of its queue comes last, unless that is the default one."""
+_NAMED_QUEUE = b"\x10"
+"""In a key of `task_queue`, this marks the name of a queue where the default queue has the priority class."""
 
 decode_application: Callable[[bytes], Application] = decoder_of(Application)
 decode_task: Callable[[bytes], Task] = decoder_of(Task)
@@ -36,8 +40,15 @@ def task_key(application: bytes, task: str) -> bytes:
     return application + task.encode() + SEPARATOR
 
 
+def task_key_for(job: Job) -> bytes:
+    """Return the `task_key` of a job with a task target."""
+    assert isinstance(job.target, TaskTarget)
+    return task_key(application_key(job.team, job.target.application), job.target.task)
+
+
 def task_lane(priority: int, target: TaskTarget) -> bytes:
-    return bytes((9 - priority,)) + TASK_KIND + f"{target.application}\0{target.task}\0".encode()
+    queue = "" if target.queue in (None, DEFAULT_QUEUE) else target.queue
+    return bytes((9 - priority,)) + TASK_KIND + f"{target.application}\0{target.task}\0{queue}".encode()
 
 
 def is_task_run(run: Run) -> bool:
@@ -46,11 +57,13 @@ def is_task_run(run: Run) -> bool:
 
 
 def task_key_of(run: Run) -> bytes:
-    return team_prefix(run.team) + run.lane[2:]
+    return team_prefix(run.team) + run.lane[2 : run.lane.rindex(SEPARATOR) + 1]
 
 
 def task_queue_key(run: Run) -> bytes:
-    return task_key_of(run) + run.lane[:1] + U64.pack(run.queue_ms) + run.run_id.encode()
+    name = run.lane.rpartition(SEPARATOR)[2]
+    queue = name and _NAMED_QUEUE + name + SEPARATOR
+    return task_key_of(run) + queue + run.lane[:1] + U64.pack(run.queue_ms) + run.run_id.encode()
 
 
 class QueueRow(NamedTuple):
@@ -58,6 +71,9 @@ class QueueRow(NamedTuple):
 
     key: bytes
     task: bytes
+    lane: bytes
+    """The prefix of the rows with the same task, queue and priority."""
+    queue: str
     class_: int
     queue_ms: int
     run_id: str
@@ -65,18 +81,20 @@ class QueueRow(NamedTuple):
     @classmethod
     def of(cls, key: bytes) -> QueueRow:
         rest = key.split(SEPARATOR, 3)[3]
-        return cls(key, key[: -len(rest)], rest[0], U64.unpack_from(rest, 1)[0], rest[1 + U64.size :].decode())
-
-    @property
-    def lane(self) -> bytes:
-        """The prefix of the rows with the same task and priority."""
-        return self.key[: len(self.task) + 1]
+        task, queue = key[: -len(rest)], DEFAULT_QUEUE
+        if rest.startswith(_NAMED_QUEUE):
+            name, _, rest = rest[1:].partition(SEPARATOR)
+            queue = name.decode()
+        lane = key[: 1 - len(rest)]
+        return cls(key, task, lane, queue, rest[0], U64.unpack_from(rest, 1)[0], rest[1 + U64.size :].decode())
 
 
 def queue_heads(transaction: Transaction, tables: Tables, tasks: Iterable[bytes]) -> Iterator[QueueRow]:
-    """Yield the first row of each priority of these tasks. One seek passes all consecutive tasks that have no run."""
+    """Yield the first row of each lane of these tasks. One seek passes all consecutive tasks that have no run."""
     keys, cursor, index, start = sorted(tasks), transaction.cursor(db=tables.task_queue), 0, b""
-    while index < len(keys) and cursor.set_range(max(start, keys[index])):
+    for _ in range(TASK_LANES_MAX):
+        if index == len(keys) or not cursor.set_range(max(start, keys[index])):
+            return
         row = QueueRow.of(cursor.key())
         index, start = bisect_left(keys, row.task), row.lane + LANE_END
         if row.task in keys[index : index + 1]:
@@ -106,8 +124,7 @@ class Tasks:
         self.changed[key] = replace(task, **{name: getattr(task, name) + change})
 
     def count_job(self, job: Job, change: int) -> None:
-        assert isinstance(job.target, TaskTarget)
-        self.count(task_key(application_key(job.team, job.target.application), job.target.task), "jobs", change)
+        self.count(task_key_for(job), "jobs", change)
 
     def enqueue(self, run: Run) -> None:
         self._transaction.put(task_queue_key(run), b"", db=self._tables.task_queue)
@@ -120,8 +137,8 @@ class Tasks:
     def flush(self) -> tuple[bytes, ...]:
         """Write the changed tasks. Return the keys of those that have queued runs and room for one."""
         for key, task in sorted(self.changed.items()):
-            if task.is_declared or task.jobs or task.queued or task.running:
+            if task.is_declared or task.paused_ms is not None or task.jobs or task.queued or task.running:
                 self._transaction.put(key, encode(task), db=self._tables.tasks)
             else:
                 self._transaction.delete(key, db=self._tables.tasks)
-        return tuple(key for key, task in self.changed.items() if task.queued and not task.is_full)
+        return tuple(key for key, task in self.changed.items() if task.queued and task.room)

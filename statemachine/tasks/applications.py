@@ -1,5 +1,6 @@
 """Register an application's releases, and keep track of its task workers."""
 
+from collections.abc import Iterable
 from itertools import islice
 
 from msgspec.structs import replace
@@ -8,6 +9,7 @@ from statemachine.jobs.delete import delete_job, delete_rejection
 from statemachine.jobs.put import put_job, put_rejection
 from statemachine.model.limits import (
     APPLICATION_WORKERS_MAX,
+    DECLARED_TASKS_MAX,
     JOB_ID_LENGTH_MAX,
     RELEASES_KEPT,
     TASK_WORKER_SEEN_MS,
@@ -53,19 +55,19 @@ def _store(ctx: ApplyContext, key: bytes, application: Application) -> None:
 
 
 def register_release(ctx: ApplyContext, command: RegisterRelease) -> Reply:
-    """Make a release current and change its schedules, unless a newer release is alive."""
+    """Store what a release declares. Its proposer has decided what that is (node/policy/releases.py)."""
     key = application_key(command.team, command.application)
     if (application := _application(ctx, command.team, key)) is None:
         return _TOO_MANY
-    is_outdated = not command.force and application.has_newer_release(command.release, silent_until_ms(ctx))
-    if is_outdated or application.version != command.expected_version:
+    if application.version != command.expected_version:
         return PlainReply(code="version_conflict")
     if rejection := _check_schedules(ctx, command):
         return rejection
-    if command.changes or application.release != command.release:
-        application = replace(application, version=application.version + 1)
+    application = replace(application, version=application.version + 1)
     rejection = _change_schedules(ctx, command)
-    _store(ctx, key, application if rejection else _with_release(ctx, key, application, command))
+    if rejection is None:
+        application = _with_release(ctx, _with_tasks(ctx, key, application, command), command)
+    _store(ctx, key, application)
     return rejection or PlainReply()
 
 
@@ -102,33 +104,56 @@ def _job_id(change: PutJob | DeleteJob) -> str:
     return change.job.job_id[:JOB_ID_LENGTH_MAX] if isinstance(change, PutJob) else change.job_id
 
 
-def _with_release(ctx: ApplyContext, key: bytes, application: Application, command: RegisterRelease) -> Application:
-    _undeclare(ctx, key, application)
-    for name, max_concurrent in command.tasks.items():
-        ctx.tasks.update(task_key(key, name), is_declared=True, max_concurrent=max_concurrent)
-    seen_ms = {one.name: one.seen_ms for one in application.releases}
-    if command.force:
-        seen_ms.pop(command.release, None)
-    seen_ms[command.release] = ctx.now_ms
-    return replace(
-        application,
-        release=command.release,
-        registered_ms=application.registered_ms if application.release == command.release else ctx.now_ms,
-        tasks=tuple(command.tasks),
-        releases=tuple(SeenRelease(name, min(ms, ctx.now_ms)) for name, ms in seen_ms.items())[-RELEASES_KEPT:],
+def _with_tasks(ctx: ApplyContext, key: bytes, application: Application, command: RegisterRelease) -> Application:
+    """Declare the command's tasks. If there are too many, those that were declared longest ago make room."""
+    leaving = {*command.dropped, *command.tasks}
+    names = (*(name for name in application.tasks if name not in leaving), *command.tasks)[-DECLARED_TASKS_MAX:]
+    _undeclare(ctx, key, set(application.tasks).difference(names))
+    for name, limit in command.tasks.items():
+        fields = {"max_concurrent": limit, "release": command.release, "declared_ms": ctx.now_ms}
+        ctx.tasks.update(task_key(key, name), is_declared=True, **fields)
+    for name in command.scheduled:
+        ctx.tasks.update(task_key(key, name), scheduled_ms=ctx.now_ms)
+    ctx.charge_rows(command.team, len(command.tasks) + len(command.dropped))
+    return replace(application, tasks=names, has_leftovers=command.has_leftovers)
+
+
+def _with_release(ctx: ApplyContext, application: Application, command: RegisterRelease) -> Application:
+    is_current = command.force or not application.newer_releases(command.release, silent_until_ms(ctx))
+    if is_current and application.release != command.release:
+        application = replace(application, release=command.release, registered_ms=ctx.now_ms, live_since_ms=ctx.now_ms)
+    application = _with_seen_release(ctx, application, command.release)
+    others = tuple(one for one in application.releases if one.name != command.release)
+    if command.force or others == application.releases:
+        application = replace(
+            application, releases=(*others, SeenRelease(command.release, ctx.now_ms))[-RELEASES_KEPT:]
+        )
+    return replace(application, forced_ms=ctx.now_ms) if command.force else application
+
+
+def _with_seen_release(ctx: ApplyContext, application: Application, release: str | None) -> Application:
+    """Record that a release is alive. A time in the future is from before the clock was set back."""
+    has_returned = release == application.release and application.seen_ms(release) <= silent_until_ms(ctx)
+    releases = (
+        SeenRelease(name, ctx.now_ms if name == release else min(seen_ms, ctx.now_ms))
+        for name, seen_ms in application.releases
     )
+    live_since_ms = ctx.now_ms if has_returned else min(application.live_since_ms, ctx.now_ms)
+    return replace(application, releases=tuple(releases), live_since_ms=live_since_ms)
 
 
-def _undeclare(ctx: ApplyContext, key: bytes, application: Application) -> None:
-    """Mark the current release's tasks as not declared. Each keeps its limit for the work that is left."""
-    for name in application.tasks:
+def _undeclare(ctx: ApplyContext, key: bytes, names: Iterable[str]) -> None:
+    """Mark tasks as not declared. Each keeps its limit for the work that is left."""
+    for name in sorted(names):
         ctx.tasks.update(task_key(key, name), is_declared=False)
 
 
 def delete_application(ctx: ApplyContext, command: DeleteApplication) -> Reply:
-    """Forget an application's releases and workers. Idempotent."""
+    """Forget an application's releases, workers and pauses. Idempotent."""
     key, transaction, tables = application_key(command.team, command.application), ctx.transaction, ctx.tables
-    _undeclare(ctx, key, transaction.read(key, tables.applications, decode_application) or Application())
+    _undeclare(ctx, key, (transaction.read(key, tables.applications, decode_application) or Application()).tasks)
+    for row, _ in islice(transaction.rows(key, db=tables.tasks), DECLARED_TASKS_MAX):
+        ctx.tasks.update(row, paused_ms=None, pause_reason=None)
     transaction.delete(key, db=tables.applications)
     transaction.delete_all([row for row, _ in transaction.rows(key, db=tables.task_workers)], db=tables.task_workers)
     return PlainReply()
@@ -155,17 +180,13 @@ def note_worker(ctx: ApplyContext, key: bytes, command: PollTasks) -> TaskWorker
             _store(ctx, key, application)
             return PlainReply(code="workers_limit")
         worker, application = TaskWorker(name=command.worker), replace(application, workers=application.workers + 1)
-    # A time in the future is from before the clock was set back.
-    releases = (
-        SeenRelease(name, ctx.now_ms if name == command.release else min(seen_ms, ctx.now_ms))
-        for name, seen_ms in application.releases
-    )
-    _store(ctx, key, replace(application, releases=tuple(releases)))
+    _store(ctx, key, _with_seen_release(ctx, application, command.release))
     ctx.charge_rows(command.team, len(command.tasks) + len(application.tasks))
     for name in command.tasks:
         note_task_seen(ctx, task_key(key, name))
     tasks = tuple(map(task_checksum, command.tasks))
-    return replace(worker, release=command.release, concurrency=command.concurrency, tasks=tasks, seen_ms=ctx.now_ms)
+    worker = replace(worker, release=command.release, concurrency=command.concurrency, queues=command.queues)
+    return replace(worker, tasks=tasks, seen_ms=ctx.now_ms)
 
 
 def note_task_seen(ctx: ApplyContext, key: bytes) -> None:

@@ -16,7 +16,7 @@ from statemachine.model.limits import (
     RUN_WEIGHT_BYTES,
     TIME_MS_MAX,
 )
-from statemachine.model.records import AttemptOutcome, Job, Lease, Pull, Run, RunKind, RunState
+from statemachine.model.records import Answer, AttemptOutcome, Job, Lease, Pull, Run, RunKind, RunState
 from statemachine.model.targets import TaskTarget
 from statemachine.model.tasks import TaskWorker, is_at_quota
 from statemachine.model.transitions import Transition
@@ -49,7 +49,9 @@ from statemachine.tasks.waits import current_run
 _LOSSES = {
     "interrupted": (LossCause.WORKER_SHUTDOWN, "was shut down before the task finished"),
     "lost": (LossCause.WORKER_LOST, "lost the task"),
+    "returned": (LossCause.WORKER_BUSY, "returned the task without starting it"),
 }
+_ATTEMPT_OUTCOMES = {"interrupted": "lost", "returned": "lost", "rejected": "failed"}
 
 
 def poll_tasks(ctx: ApplyContext, command: PollTasks) -> Reply:
@@ -96,7 +98,10 @@ def _extend(ctx: ApplyContext, key: bytes, beat: Heartbeat) -> bool:
 def _record_result(ctx: ApplyContext, key: bytes, command: PollTasks, result: TaskResult) -> int | None:
     """End an attempt, and return its entry in `PollReply.logs`."""
     before = _own_run(ctx, key, result.run_id)
-    if before is None or before.pull is None or record_completion(ctx, _completion(ctx, command, result)) is not OK:
+    if before is None or before.pull is None:
+        return None
+    answer: Answer | None = "rejected" if result.outcome == "rejected" else None
+    if record_completion(ctx, _completion(ctx, command, result), answer) is not OK:
         return None
     run = ctx.listed_run(result.run_id)
     if result.result is not None and run.state is RunState.SUCCEEDED and before.state is RunState.RUNNING:
@@ -121,7 +126,7 @@ def _completion(ctx: ApplyContext, command: PollTasks, result: TaskResult) -> Co
         now_ms=command.now_ms,
         run_id=result.run_id,
         token=result.token,
-        outcome=AttemptOutcome.LOST if loss else AttemptOutcome(result.outcome),
+        outcome=AttemptOutcome(_ATTEMPT_OUTCOMES.get(result.outcome, result.outcome)),
         detail=detail,
         retry_at_ms=result.retry_at_ms,
         log_node=ctx.proposer if result.log_bytes else None,
@@ -150,14 +155,17 @@ def _repeat(ctx: ApplyContext, key: bytes, worker: TaskWorker) -> Iterator[Pulle
 
 
 def _pull(ctx: ApplyContext, key: bytes, command: PollTasks) -> Iterator[PulledRun]:
-    """Start due runs of the worker's tasks, up to its capacity."""
-    if not command.capacity or ctx.scheduling.pause is not None:
+    """Start due runs of the worker's tasks, up to its capacity, and then those that it may take ahead."""
+    if not (command.capacity or command.ahead) or ctx.scheduling.pause is not None:
         return
-    team, room, bytes_left = command.team, command.capacity, POLL_ARGS_BYTES_MAX
-    for row in _due_rows(ctx, team, [task_key(key, name) for name in command.tasks]):
+    team, room, bytes_left = command.team, command.capacity + command.ahead, POLL_ARGS_BYTES_MAX
+    for row in _due_rows(ctx, team, [task_key(key, name) for name in command.tasks], command.queues):
         ctx.subject = row.run_id
         ctx.items += 1
         found = current_run(ctx, row)
+        if found is not None and room <= command.ahead and not _may_wait_in_worker(ctx, command, *found):
+            ctx.subject = None
+            return
         pulled = None if found is None else _start(ctx, command.worker, *found)
         ctx.subject = None
         if pulled is not None:
@@ -167,18 +175,29 @@ def _pull(ctx: ApplyContext, key: bytes, command: PollTasks) -> Iterator[PulledR
             return
 
 
-def _due_rows(ctx: ApplyContext, team: str, tasks: list[bytes]) -> Iterator[QueueRow]:
+def _may_wait_in_worker(ctx: ApplyContext, command: PollTasks, job: Job, run: Run) -> bool:
+    """Return whether a run can be taken before it has a slot: it fills no limit, and losing it costs only time."""
+    assert isinstance(job.target, TaskTarget)
+    team, task = ctx.team_record(run.team), ctx.tasks[task_key_of(run)]
+    is_limited = job.group is not None or task.max_concurrent is not None or (team is not None and team.max_concurrent)
+    has_deadline = job.start_deadline_s is not None or job.run_timeout_s is not None
+    is_fragile = run.delivery == "at_most_once" or run.losses > 0 or has_deadline
+    return job.target.task in command.quick_tasks and not is_limited and not is_fragile
+
+
+def _due_rows(ctx: ApplyContext, team: str, tasks: list[bytes], queues: tuple[str, ...]) -> Iterator[QueueRow]:
     """Yield the first due row that the limits allow, in the dispatcher's order, for as long as there is one."""
     now_ms = ctx.now_ms
 
     def ranked(row: QueueRow) -> tuple[int, int, QueueRow]:
         return aged_class(row.class_, now_ms - row.queue_ms), row.queue_ms, row
 
-    heapify(heads := list(map(ranked, queue_heads(ctx.transaction, ctx.tables, tasks))))
-    ctx.charge_rows(team, len(heads))
+    found = list(queue_heads(ctx.transaction, ctx.tables, tasks))
+    ctx.charge_rows(team, len(found))
+    heapify(heads := [ranked(row) for row in found if not queues or row.queue in queues])
     while heads and not is_at_quota(ctx.team_record(team), ctx.usage[team].held):
         row = heappop(heads)[-1]
-        if row.queue_ms <= now_ms and not ctx.tasks[row.task].is_full:
+        if row.queue_ms <= now_ms and ctx.tasks[row.task].room:
             note_task_seen(ctx, row.task)
             yield row
             if following := next(ctx.transaction.rows(row.lane, db=ctx.tables.task_queue), None):
@@ -241,4 +260,6 @@ def _describe(ctx: ApplyContext, job: Job, run: Run) -> PulledRun:
         kill_grace_s=job.kill_grace_s,
         lease_s=job.lease_s,
         holds_lock=holds_lock(ctx, run),
+        max_retries=job.max_retries,
+        losses=run.losses,
     )

@@ -28,7 +28,9 @@ def current_run(ctx: ApplyContext, row: QueueRow) -> tuple[Job, Run] | None:
 
 def task_wait(run: Run, task: Task, team: Team | None, held: int, now_ms: int, *, has_worker: bool) -> Wait:
     """Return the obstacle of a due run in a task's queue. `held` counts the team's claims and detached runs."""
-    if task.is_full:
+    if task.paused_ms is not None:
+        return Wait(cause="task_paused", at_ms=now_ms, about=_describe(run))
+    if not task.room:
         return Wait(cause="task_concurrency", at_ms=now_ms, about=_describe(run), limit=task.max_concurrent or 0)
     if team is not None and is_at_quota(team, held):
         return Wait(cause="team_quota", at_ms=now_ms, limit=team.max_concurrent or 0, used=held)
@@ -36,5 +38,5 @@ def task_wait(run: Run, task: Task, team: Team | None, held: int, now_ms: int, *
 
 
 def _describe(run: Run) -> str:
-    application, task, _ = run.lane[2:].decode().split("\0")
-    return f"task {task} of application {application}"
+    application, task, queue = run.lane[2:].decode().split("\0")
+    return f"task {task} of application {application}" + (queue and f" in queue {queue}")

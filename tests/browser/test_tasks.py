@@ -37,3 +37,35 @@ def test_a_dead_task_is_redriven_and_found_by_key(screen: Screen, node: DevNode)
     screen.fill("Task", "nudge")
     screen.press("Save")
     screen.see("task: nudge")
+
+
+def test_one_bug_is_one_row_and_its_task_is_paused_and_purged(screen: Screen, node: DevNode) -> None:
+    call = {"target": {"type": "task", "application": "shop", "task": "remind"}, "schedule": None, "tz": None}
+    call |= {"run_in": 0, "max_retries": 0, "after_completion": "delete"}
+    node.call("PUT", "/v1/applications/shop", {"release": "1", "tasks": [{"name": "remind"}]})
+    for number in (11, 12, 13):
+        node.create(f"shop.remind.{number}", **call)
+        work(node, number, outcome="failed", detail=f"KeyError: {number}")
+    finished = node.create("shop.remind.4", **call)
+    work(node, 14, outcome="succeeded")
+    screen.open("/ui")
+    screen.see("3 calls: KeyError")
+    screen.open("/ui/dead")
+    screen.see("3 runs")
+    screen.press("Dismiss: shop.remind (KeyError)")
+    screen.press("Dismiss", "dialog")
+    screen.see("No dead runs.")
+    screen.open(f"/ui/jobs/{finished}")
+    screen.see("This job has finished or was deleted.")
+
+    node.create("shop.remind.5", **call)
+    screen.open("/ui/tasks")
+    screen.press("Pause default/shop/remind")
+    screen.see("paused", "[data-title=Health]")
+    screen.press("Purge default/shop/remind")
+    screen.press("Purge", "dialog")
+    screen.see("1 call deleted.")
+    screen.press("Resume default/shop/remind")
+    screen.see("Resumed remind.")
+    screen.click("main a[href*='task=remind']")
+    screen.see("shop.remind.4")

@@ -24,5 +24,5 @@ async def child_slot(locator: str, **limits: int) -> AsyncIterator[ProcessSlot]:
 
 def attempt(slot: ProcessSlot, task: str, args: dict[str, Any] | None = None, **fields: Any) -> Attempt:
     run = {"run_id": "r", "fence_token": 1, "attempt": 1, "due_at": "2030-01-01T00:00:00Z", "job_name": task}
-    limits = {"timeout_s": 60, "kill_grace_s": 60, "lease_s": 60, "holds_lock": False}
+    limits = {"timeout_s": 60, "kill_grace_s": 60, "lease_s": 60, "holds_lock": False, "retries": 0, "max_retries": 3}
     return Attempt(run | limits | {"task": task, "args": args} | fields, slot, time.monotonic())

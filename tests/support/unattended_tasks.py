@@ -59,3 +59,9 @@ def session() -> aiohttp.ClientSession:
 async def post(url: str) -> int:
     async with session().post(url) as response:
         return response.status
+
+
+@tasks.task
+def talk() -> None:
+    print("first\nunfinished", end="", flush=True)
+    time.sleep(60)

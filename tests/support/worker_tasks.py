@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import time
+from functools import cache
 from pathlib import Path
 
 from horae_sdk.tasks import Tasks
@@ -27,6 +28,17 @@ def speak(text: str, times: int = 1, fails: bool = False) -> int:
 async def loop_id(sleep_s: float = 0) -> int:
     await asyncio.sleep(sleep_s)
     return id(asyncio.get_running_loop())
+
+
+@cache
+def barrier(parties: int) -> asyncio.Barrier:
+    return asyncio.Barrier(parties)
+
+
+@tasks.task
+async def meet(parties: int) -> int:
+    await barrier(parties).wait()
+    return os.getpid()
 
 
 @tasks.task

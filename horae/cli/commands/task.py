@@ -1,16 +1,19 @@
 """The `horae task` commands."""
 
+import sys
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import client_options, optional
+from horae.cli.support.api import call, client_options, optional
 from horae.cli.support.completers import complete_applications, complete_teams
-from horae.cli.support.output import Json, combined, fields, format_cause, sanitize, table
+from horae.cli.support.output import Json, combined, fields, format_cause, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
+from horae.cli.support.tasks import find_task
 from horae.cli.support.times import format_elapsed, format_relative
 from horae.cli.support.watch import show_or_watch, watch_option
+from node.base.wording import plural
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient
@@ -22,15 +25,26 @@ _list_options = combined(
     watch_option,
     client_options,
 )
+_task_arguments = combined(
+    click.argument("application", shell_complete=complete_applications),
+    click.argument("name", metavar="TASK"),
+    click.option(
+        "--team",
+        shell_complete=complete_teams,
+        help="Team of the application. [default: the token's team, or 'default']",
+    ),
+)
 
 
 @click.group()
 def task() -> None:
-    """Inspect applications' tasks and the workers that run them.
+    """Inspect and control applications' tasks.
 
     \b
     Examples:
       horae task list
+      horae task pause shop remind
+      horae run list --application shop --task remind
       horae run redrive --application shop --task remind
     """
 
@@ -38,10 +52,10 @@ def task() -> None:
 @task.command("list")
 @_list_options
 def list_tasks(server: str, output: str | None, watch: bool, **selection: Any) -> None:
-    """List tasks with their waiting, running and dead runs.
+    """List tasks with their health and their waiting, running and dead runs.
 
     WAITING counts the due runs that no worker has taken, and OLDEST is the longest wait among them. RUNNING includes
-    the task's limit, as in 1/2. --limit counts applications.
+    the task's limit, as in 1/2. DONE/MIN is the rate of successes over five minutes. --limit counts applications.
 
     \b
     Examples:
@@ -65,13 +79,82 @@ def workers(server: str, output: str | None, watch: bool, **selection: Any) -> N
     show_or_watch(server, _fetcher("workers", **selection), output, _worker_table, watch=watch)
 
 
+@task.command("show")
+@_task_arguments
+@watch_option
+@client_options
+def show_task(server: str, output: str | None, watch: bool, application: str, name: str, team: str | None) -> None:
+    """Show a task's health, rates, last failure and the causes of its dead runs.
+
+    \b
+    Example:
+      horae task show shop remind
+    """
+
+    async def work(client: AsyncClient) -> Json:
+        return find_task(await client.application(application, team=team), name)
+
+    show_or_watch(server, work, output, _task_fields, watch=watch)
+
+
 @task.command()
-@click.argument("application", shell_complete=complete_applications)
-@click.argument("name", metavar="TASK")
+@_task_arguments
+@click.option("--reason", help="Reason to show on the task.")
+@client_options
+def pause(server: str, output: str | None, application: str, name: str, team: str | None, reason: str | None) -> None:
+    """Keep workers from taking a task's runs.
+
+    Attempts in progress finish. Calls and ticks are still stored, and wait.
+
+    \b
+    Example:
+      horae task pause shop remind --reason 'the mail server is down'
+    """
+    call(server, lambda client: client.pause_task(application, name, team, reason=reason))
+    show({"paused": True}, output, lambda _: f"paused {name}")
+
+
+@task.command()
+@_task_arguments
+@client_options
+def resume(server: str, output: str | None, application: str, name: str, team: str | None) -> None:
+    """Let workers take a paused task's runs again.
+
+    \b
+    Example:
+      horae task resume shop remind
+    """
+    call(server, lambda client: client.resume_task(application, name, team))
+    show({"paused": False}, output, lambda _: f"resumed {name}")
+
+
+@task.command()
+@_task_arguments
+@click.option("--future", is_flag=True, help="Also delete the calls that are not due yet.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_options
+def purge(
+    server: str, output: str | None, application: str, name: str, team: str | None, future: bool, yes: bool
+) -> None:
+    """Delete the calls of a task that wait for a worker or a retry.
+
+    Running and dead calls and the task's schedule stay.
+
+    \b
+    Example:
+      horae task purge shop remind --yes
+    """
+    if not (yes or sys.stdin.isatty()):
+        raise click.UsageError("Purging needs confirmation, but input is not interactive. Pass --yes.")
+    if not yes:
+        click.confirm(f"Delete the waiting{' and future' * future} calls of {name}?", abort=True, err=True)
+    deleted = call(server, lambda client: client.purge_task(application, name, team, future=future))
+    show({"deleted": deleted}, output, lambda _: f"{plural(deleted, 'call')} deleted")
+
+
+@task.command()
+@_task_arguments
 @click.argument("key")
-@click.option(
-    "--team", shell_complete=complete_teams, help="Team of the application. [default: the token's team, or 'default']"
-)
 @watch_option
 @client_options
 def status(
@@ -123,27 +206,51 @@ def _fetcher(
 def _task_table(page: Json) -> str:
     rows = [
         (
-            *(item["application"], item["team"], item["name"], item["workers"], item["waiting"]),
+            *(item["application"], item["team"], item["name"], item["health"], item["workers"], item["waiting"]),
             None if item["oldest_waiting_s"] is None else format_elapsed(item["oldest_waiting_s"]),
             item["running"] if item["max_concurrent"] is None else f"{item['running']}/{item['max_concurrent']}",
+            item["succeeded_per_min"],
             item["dead"],
-            "not in the current release" if item["current_release"] and not item["declared"] else None,
+            "in no live release" if item["current_release"] and not item["declared"] else None,
         )
         for item in page["items"]
     ]
-    columns = ("APPLICATION", "TEAM", "TASK", "WORKERS", "WAITING", "OLDEST", "RUNNING", "DEAD", "NOTE")
+    columns = (
+        "APPLICATION",
+        "TEAM",
+        "TASK",
+        "HEALTH",
+        "WORKERS",
+        "WAITING",
+        "OLDEST",
+        "RUNNING",
+        "DONE/MIN",
+        "DEAD",
+        "NOTE",
+    )
     return with_page_hint(table(columns, rows, truncate=False) if rows else "No tasks found.", page)
+
+
+def _task_fields(found: Json) -> str:
+    pairs = [(name, value) for name, value in found.items() if name not in ("last_failure", "dead_causes")]
+    if failure := found["last_failure"]:
+        pairs.append(("last_failure", f"{failure['error']} ({format_relative(failure['at'])})"))
+        pairs.append(("last_failure_run", failure["run_id"]))
+    head = fields([(name, value) for name, value in pairs if value is not None])
+    causes = [(one["cause"], one["runs"], one["sample_run_id"]) for one in found["dead_causes"]]
+    return f"{head}\n\n{table(('CAUSE', 'DEAD RUNS', 'LAST RUN'), causes, truncate=False)}" if causes else head
 
 
 def _worker_table(page: Json) -> str:
     rows = [
         (
-            *(item["application"], item["team"], item["name"], item["concurrency"], format_relative(item["seen_at"])),
-            item["release"] and item["release"] + " (not current)" * (item["release"] != item["current_release"]),
+            *(item["application"], item["team"], item["name"], item["concurrency"], ",".join(item["queues"]) or "all"),
+            format_relative(item["seen_at"]),
+            item["release"] and item["release"] + " (not the newest)" * (item["release"] != item["current_release"]),
         )
         for item in page["items"]
     ]
-    columns = ("APPLICATION", "TEAM", "WORKER", "CONCURRENCY", "SEEN", "RELEASE")
+    columns = ("APPLICATION", "TEAM", "WORKER", "CONCURRENCY", "QUEUES", "SEEN", "RELEASE")
     none = "No workers found. Start one with `python -m horae_sdk worker MODULE:TASKS`."
     return with_page_hint(table(columns, rows) if rows else none, page)
 

@@ -62,7 +62,7 @@ def status(server: str, output: str | None, team: str | None, period: str, watch
 
 
 def _describe(view: Json, period: str) -> str:
-    counts, total = view["jobs"], view["total"]
+    counts, total = _job_counts(view), view["total"]
     healths = ", ".join(f"{count:,} {health}" for health, count in counts.items() if count and health != "total")
     summary = [
         ("Jobs", f"{counts['total']:,}" + (f" ({healths})" if healths else "")),
@@ -78,7 +78,40 @@ def _describe(view: Json, period: str) -> str:
         ("Peak next 24h", _peak(view["forecast"], "peak_24h")),
         ("Cluster", _cluster(view["cluster"])),
     ]
-    return "\n\n".join(filter(None, (_unhealthy(view), fields(summary), describe_findings(view["findings"]))))
+    return "\n\n".join(
+        filter(None, (_unhealthy(view), _tasks(view), fields(summary), describe_findings(view["findings"])))
+    )
+
+
+def _job_counts(view: Json) -> Json:
+    """Return the numbers of jobs by health, without the calls that are shown with their tasks."""
+    counts = dict(view["jobs"])
+    for task in view["unhealthy_tasks"]:
+        counts[task["health"]] -= task["calls"]
+    return counts
+
+
+def _tasks(view: Json) -> str:
+    tasks = view["unhealthy_tasks"]
+    if not tasks:
+        return ""
+    rows = [
+        (one["health"], one["application"], one["task"], one["team"], one["calls"], _task_cause(one))
+        for one in tasks[:JOBS_SHOWN_MAX]
+    ]
+    lines = [fitted_table(("HEALTH", "APPLICATION", "TASK", "TEAM", "CALLS", "CAUSE"), rows)]
+    if len(tasks) > len(rows):
+        lines.append(f"and {len(tasks) - len(rows):,} more: horae task list")
+    lines.append("Details: horae task show {application} {task} --team {team}".format_map(tasks[0]))
+    return "\n".join(lines)
+
+
+def _task_cause(task: Json) -> str | None:
+    return (
+        "its calls wait for a worker"
+        if task["health"] == "late"
+        else task["last_failure"] and task["last_failure"]["error"]
+    )
 
 
 def _unhealthy(view: Json) -> str:
@@ -87,10 +120,10 @@ def _unhealthy(view: Json) -> str:
         return f"{f'Team {team} has no' if team else 'There are no'} jobs. Create one with `horae job create`."
     if not jobs:
         is_stopped = view["cluster"]["pause"] or not view["cluster"]["quorum"] or view["unavailable_destinations"]
-        return "" if is_stopped else click.style("Nothing is failing or late.", fg="green")
+        return "" if is_stopped or view["unhealthy_tasks"] else click.style("Nothing is failing or late.", fg="green")
     rows = [(job["health"], cell(job["name"]), job["team"], _cause(job)) for job in jobs]
     lines = [fitted_table(("HEALTH", "JOB", "TEAM", "CAUSE"), rows)]
-    if (more := sum(view["jobs"][health] for health in UNHEALTHY) - len(jobs)) > 0:
+    if (more := sum(map(_job_counts(view).__getitem__, UNHEALTHY)) - len(jobs)) > 0:
         lines.append(
             f"and {more:,} more: horae job list --health {','.join(UNHEALTHY)}" + (f" --team {team}" if team else "")
         )

@@ -54,6 +54,7 @@ def _parse_healths(context: click.Context, parameter: click.Parameter, texts: Se
     help="Show only the jobs that have no tick left and whose last runs have ended, or only the others.",
 )
 @click.option("--target", type=TargetTypeChoice(), help="Filter by target type.")
+@click.option("--calls/--no-calls", default=None, help="Show only the calls of tasks, or only the other jobs.")
 @click.option("--source", help="Show the jobs imported from this source, such as prod or kubernetes:prod:default.")
 @click.option("--calendar", help="Show the jobs that exclude this calendar.")
 @click.option("--sort", type=click.Choice(["name", "-name", "next_run_at"]), help="Sort order. [default: oldest first]")
@@ -64,7 +65,8 @@ def _parse_healths(context: click.Context, parameter: click.Parameter, texts: Se
 def list_jobs(server: str, output: str | None, watch: bool, selector: tuple[str, ...], **query: Any) -> None:
     """List jobs with their health and last error.
 
-    -o wide adds each job's target and ID, and the schedule if the terminal is too narrow for it.
+    The calls of tasks are left out, unless a name, label or target selects them. -o wide adds each job's target and
+    ID, and the schedule if the terminal is too narrow for it.
 
     \b
     Examples:
@@ -73,6 +75,8 @@ def list_jobs(server: str, output: str | None, watch: bool, selector: tuple[str,
       horae job list --sort next_run_at --watch
       horae job list --team billing --label tier=gold -o json | jq -r '.items[].name'
     """
+    if query["calls"] is None and not (selector or any(query[name] for name in ("name", "prefix", "q", "target"))):
+        query["calls"] = False
     work = page_fetcher(lambda client, **at: client.jobs(**at), label=selector, **query)
     show_or_watch(server, work, output, lambda page: _table(page, wide=output == "wide"), watch=watch)
 

@@ -19,6 +19,7 @@ from horae.cli.support.output import (
     show,
 )
 from horae.cli.support.paging import LIMIT_DEFAULT, LIMIT_MAX, page_options, with_page_hint
+from horae.cli.support.tasks import find_task
 from horae.cli.support.times import format_relative
 from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.wording import plural
@@ -31,8 +32,18 @@ def _selection_options[Command: Callable[..., Any]](verb: str) -> Callable[[Comm
     return combined(
         click.argument("run_ids", metavar="[RUN_ID]...", nargs=-1, shell_complete=complete_dead_runs),
         click.option("--job", shell_complete=complete_jobs, help=f"{verb} all dead runs of this job (name or ID)."),
-        click.option("--cause", help="With --job, only the runs with this cause, as shown by `horae run dead`."),
-        click.option("--team", help=f"{verb} all dead runs of this team. With --job, only selects the job's team."),
+        click.option(
+            "--cause", help="With --job or --application, only the runs with this cause, as `run dead` shows it."
+        ),
+        click.option(
+            "--application",
+            shell_complete=complete_applications,
+            help=f"{verb} all dead runs of this application's tasks.",
+        ),
+        click.option("--task", help="With --application, only the runs of this task."),
+        click.option(
+            "--team", help=f"{verb} all dead runs of this team. With --job or --application, selects its team."
+        ),
     )
 
 
@@ -45,7 +56,7 @@ def _selection_options[Command: Callable[..., Any]](verb: str) -> Callable[[Comm
 def dead(
     server: str, output: str | None, watch: bool, job: str | None, team: str | None, limit: int, cursor: str | None
 ) -> None:
-    """List dead runs, grouped by job and cause.
+    """List dead runs, grouped by job and cause, or by task and exception type.
 
     The latest failure is first. Runs leave this list when they are redriven or dismissed. With JOB, the first
     failure and the ID of the last run are shown too.
@@ -58,7 +69,7 @@ def dead(
     """
 
     async def work(client: AsyncClient) -> Json:
-        return await client.dead_run_groups(**await _scope(client, job, team), limit=limit, cursor=cursor)
+        return await client.dead_run_groups(**await _scope(client, job, team), by_task=True, limit=limit, cursor=cursor)
 
     show_or_watch(server, work, output, lambda page: _groups(page, of_job=job is not None), watch=watch)
 
@@ -74,6 +85,8 @@ def dismiss(
     job: str | None,
     cause: str | None,
     team: str | None,
+    application: str | None,
+    task: str | None,
     yes: bool,
 ) -> None:
     """Remove dead runs from the dead list without retrying them.
@@ -87,14 +100,14 @@ def dismiss(
       horae run dismiss --job nightly-report --cause 'HTTP 503'
       horae run dismiss --team billing --yes
     """
-    _check_selection(run_ids, cause, job=job, team=team)
+    _check_selection(run_ids, cause, task, job=job, team=team, application=application)
     if not (run_ids or yes or sys.stdin.isatty()):
         raise click.UsageError("Dismissing needs confirmation, but input is not interactive. Pass --yes.")
 
     async def work(client: AsyncClient) -> Json:
         if run_ids:
             return {"dismissed": await _one_by_one("dismissing", run_ids, client.dismiss_run)}
-        scope = await _scope(client, job, team)
+        scope = await _scope(client, job, team, application, task)
         page = await _selected_groups(client, scope, cause)
         if page["total_runs"] and not yes:
             click.echo(_group_table(page["items"]), err=True)
@@ -113,12 +126,6 @@ def dismiss(
 
 @click.command()
 @_selection_options("Retry")
-@click.option(
-    "--application",
-    shell_complete=complete_applications,
-    help="Retry all dead runs of this application's tasks. --team then selects its team.",
-)
-@click.option("--task", help="With --application, only the runs of this task.")
 @client_options
 def redrive(
     server: str,
@@ -141,22 +148,18 @@ def redrive(
       horae run redrive --job nightly-report
       horae run redrive --job nightly-report --cause 'HTTP 503'
       horae run redrive --team billing
-      horae run redrive --application shop --task remind
+      horae run redrive --application shop --task remind --cause TimeoutError
     """
-    if task is not None and application is None:
-        raise click.UsageError("--task requires --application.")
-    _check_selection(run_ids, cause, job=job, team=team, application=application)
+    _check_selection(run_ids, cause, task, job=job, team=team, application=application)
 
     async def work(client: AsyncClient) -> Json:
         if run_ids:
             redriven = await _one_by_one("redriving", run_ids, client.redrive_run)
             return {"redriven": redriven, "refused": 0, "remaining": False}
-        scope = await _scope(client, job, team)
+        scope = await _scope(client, job, team, application, task)
         if cause is not None:
             await _selected_groups(client, scope, cause)
-        if application is not None:
-            await _require_task(client, application, task, team)
-        return await _redrive_all(client, {**scope, "application": application, "task": task}, cause)
+        return await _redrive_all(client, scope, cause)
 
     done = call(server, work)
     show(done, output, _redriven)
@@ -164,19 +167,14 @@ def redrive(
         raise CommandFailed("Some runs were not redriven. Run `horae run redrive RUN_ID` to see the reason.")
 
 
-def _check_selection(run_ids: tuple[str, ...], cause: str | None, **filters: str | None) -> None:
-    if cause is not None and filters["job"] is None:
-        raise click.UsageError("--cause requires --job.")
+def _check_selection(run_ids: tuple[str, ...], cause: str | None, task: str | None, **filters: str | None) -> None:
+    if task is not None and filters["application"] is None:
+        raise click.UsageError("--task requires --application.")
+    if cause is not None and filters["job"] is None and filters["application"] is None:
+        raise click.UsageError("--cause requires --job or --application.")
     if bool(run_ids) == any(value is not None for value in filters.values()):
         flags = ", ".join(f"--{name}" for name in filters)
         raise click.UsageError(f"Specify either run IDs or a filter ({flags}){', but not both' * bool(run_ids)}.")
-
-
-async def _require_task(client: AsyncClient, application: str, task: str | None, team: str | None) -> None:
-    """Fail for a misspelt name, which would otherwise look like a task without dead runs."""
-    tasks = (await client.application(application, team=team))["tasks"]
-    if task is not None and all(item["name"] != task for item in tasks):
-        raise CommandFailed(f"The application has no task '{task}'. Run `horae task list` to see its tasks.")
 
 
 async def _one_by_one(label: str, run_ids: tuple[str, ...], request: Callable[[str], Awaitable[Json]]) -> int:
@@ -188,20 +186,32 @@ async def _one_by_one(label: str, run_ids: tuple[str, ...], request: Callable[[s
     return len(run_ids)
 
 
-async def _scope(client: AsyncClient, job: str | None, team: str | None) -> Json:
-    """Return the API's filter for a job or else a team."""
-    return {"team": team} if job is None else {"job_id": await find_job_id(client, job, team)}
+async def _scope(
+    client: AsyncClient, job: str | None, team: str | None, application: str | None = None, task: str | None = None
+) -> Json:
+    """Return the API's filter. Fail for a misspelt name, which would otherwise look like one without dead runs."""
+    of_task = {}
+    if application is not None:
+        owner = await client.application(application, team=team)
+        team, of_task = owner["team"], {"application": application, "task": task and find_task(owner, task)["name"]}
+    return ({"team": team} if job is None else {"job_id": await find_job_id(client, job, team)}) | of_task
 
 
 async def _selected_groups(client: AsyncClient, scope: Json, cause: str | None) -> Json:
-    """Return the first page of the selected groups. Fail for a cause that the job does not have."""
-    page = await client.dead_run_groups(**scope, limit=LIMIT_DEFAULT if cause is None else LIMIT_MAX)
-    if cause is None:
+    """Return the first page of the selected groups. Fail for a cause that none of them has."""
+    of_task = {name: scope[name] for name in ("application", "task") if scope.get(name)}
+    limit = LIMIT_MAX if cause is not None or of_task else LIMIT_DEFAULT
+    page: Json = await client.dead_run_groups(
+        team=scope.get("team"), job_id=scope.get("job_id"), by_task=True, limit=limit
+    )
+    if cause is None and not of_task:
         return page
-    items = [group for group in page["items"] if group["cause"] == cause]
-    if page["items"] and not items:
-        causes = ", ".join(f"'{group['cause']}'" for group in page["items"])
-        raise CommandFailed(f"The job has no dead runs with the cause '{cause}'. Its causes are {causes}.")
+    groups = [group for group in page["items"] if of_task.items() <= group.items()]
+    items = [group for group in groups if cause in (None, group["cause"])]
+    if groups and not items:
+        causes = ", ".join(f"'{group['cause']}'" for group in groups)
+        subject = "task" if of_task else "job"
+        raise CommandFailed(f"The {subject} has no dead runs with the cause '{cause}'. Its causes are {causes}.")
     return {**page, "items": items, "total_runs": sum(group["count"] for group in items)}
 
 
@@ -218,6 +228,8 @@ def _groups(page: Json, *, of_job: bool) -> str:
 
 def _group_table(groups: list[Json]) -> str:
     def job(group: Json) -> str:
+        if group["task"] is not None:
+            return f"{group['application']}.{group['task']}"
         return str(group["job_id"] if group["job_deleted"] else group["job_name"])
 
     def error(group: Json) -> str | None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from horae.cli.support.api import client_options, find_job_id
-from horae.cli.support.completers import complete_runs
+from horae.cli.support.completers import complete_applications, complete_runs
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import TIME, optional_job_argument, selector_option
 from horae.cli.support.output import (
@@ -52,6 +52,8 @@ def _reject_failed(context: click.Context, parameter: click.Parameter, texts: tu
 )
 @click.option("--team", help="Filter by team.")
 @selector_option
+@click.option("--application", shell_complete=complete_applications, help="Show the runs of this application's tasks.")
+@click.option("--task", help="With --application, only the runs of this task.")
 @click.option("--node", help="Show runs that have an attempt on this node.")
 @click.option("--since", "--from", "from_", type=TIME, help="Show runs due at or after this time, such as 1h or 07:00.")
 @click.option("--until", "--to", "to", type=TIME, help="Show runs due before this time.")
@@ -66,6 +68,8 @@ def list_runs(
     job: str | None,
     team: str | None,
     selector: tuple[str, ...],
+    application: str | None,
+    task: str | None,
     node: str | None,
     limit: int,
     cursor: str | None,
@@ -82,12 +86,17 @@ def list_runs(
       horae run list --state running
       horae run list --state dead,retrying --team billing --since 1h
       horae run list -l env=prod --node n2 --since 07:00 --until 08:00
+      horae run list --application shop --task remind
       horae run list nightly-report --watch
     """
+    if task is not None and application is None:
+        raise click.UsageError("--task requires --application.")
 
     async def page_at(client: AsyncClient, job_id: str | None, **at: Any) -> Json:
-        if job_id is None or selector or node is not None:
-            return await client.search_runs(job_id=job_id, team=team, labels=selector, node=node, **query, **at)
+        if job_id is None or selector or node is not None or application is not None:
+            return await client.search_runs(
+                job_id=job_id, team=team, labels=selector, node=node, application=application, task=task, **query, **at
+            )
         return await client.runs(job_id, **query, **at)
 
     async def work(client: AsyncClient) -> Json:

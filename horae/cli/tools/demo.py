@@ -18,6 +18,7 @@ from rich.live import Live
 from horae.cli.support.options import DURATION
 from horae.cli.tools.demo_jobs import reserve_port, sample_jobs, serve_sink, serve_with_outages
 from horae.cli.tools.demo_nodes import DemoNodes
+from horae.cli.tools.demo_tasks import sample_tasks
 from horae.cli.tools.demo_view import Feed, line, screen
 from horae_sdk import AsyncClient, ClientError, Refused
 from node.launcher.process import NodeProcess
@@ -36,7 +37,7 @@ RUNS_POLLED = 20
 @click.option("--duration", type=DURATION, help="Stop after this time. [default: run until Ctrl-C]")
 @click.option("--plain", is_flag=True, help="Print lines instead of a live view. Implied if output is not a terminal.")
 def demo(duration: float | None, plain: bool) -> None:
-    """Run a local three-node cluster with sample jobs.
+    """Run a local three-node cluster with sample jobs and tasks.
 
     The demo prints the dashboard's address and shows runs as they happen. One job is broken, for `horae job explain`.
     The target of another goes down once a minute, and its runs wait and catch up. Kill a node to watch a failover.
@@ -113,7 +114,8 @@ class Demo:
             try:
                 async with serve_sink(steady_port):
                     await self._create_jobs(client, sample_jobs(steady_port, outage_port))
-                    await self._show(client, duration_s)
+                    async with sample_tasks(self._nodes.addresses).lifespan(grace_s=0):
+                        await self._show(client, duration_s)
             finally:
                 outages.cancel()
                 with contextlib.suppress(asyncio.CancelledError):
@@ -194,6 +196,7 @@ class Demo:
             *([f'  export PATH={shlex.quote(str(programs))}:"$PATH"'] if needs_path else []),
             f"  export HORAE_URL={self._nodes.addresses}",
             "  horae job explain broken",
+            "  horae task list",
             "  horae verify",
         ]
 

@@ -1,4 +1,4 @@
-// The Dead runs page: the dead list, grouped by job and cause, with redrive and dismiss.
+// The Dead runs page: the dead list, grouped by job or task and by cause, with redrive and dismiss.
 
 import { element, keepFocus } from "../lib/dom.js";
 import { jobUrl, pageUrl, runUrl } from "../lib/urls.js";
@@ -72,7 +72,7 @@ class DeadList {
     const requestId = ++this.#latestRequest;
     try {
       const filter = await withJobId(this.filters.values(), this.#signal);
-      const response = await read("/v1/dead-run-groups", { query: { ...filter, limit: this.#limit }, signal: this.#signal });
+      const response = await read("/v1/dead-run-groups", { query: { ...filter, by_task: true, limit: this.#limit }, signal: this.#signal });
       if (requestId !== this.#latestRequest) return;
       this.#response = { ...response, filter };
       this.#draw();
@@ -119,7 +119,7 @@ class DeadList {
   }
 
   #rows(group, asOf) {
-    const [key, name] = [`${group.job_id} ${group.cause}`, nameOf(group)];
+    const [key, name] = [Object.values(scopeOf(group)).join(" "), nameOf(group)];
     const runs = this.#expanded.get(key);
     const click = () => {
       if (!this.#expanded.delete(key)) this.#expanded.set(key, new GroupRuns(this.#signal, () => this.load()));
@@ -127,9 +127,10 @@ class DeadList {
     };
     const toggle = { type: "button", class: "small expand", "aria-expanded": String(Boolean(runs)), "data-key": key, on: { click } };
     const sample = group.sample_run_id ? { href: runUrl(group.sample_run_id), "data-key": `sample ${key}` } : null;
-    const jobLink = { href: jobUrl(group.job_id), class: "job-name", "data-key": `job ${key}` };
+    const href = group.task ? pageUrl("/ui/tasks", { team: group.team, q: group.application }) : jobUrl(group.job_id);
+    const jobLink = { href, class: "job-name", "data-key": `job ${key}` };
     const error = localizeTimes(group.sample_error);
-    const scope = { job_id: group.job_id, cause: group.cause };
+    const scope = scopeOf(group);
     const cells = [
       [
         group.job_deleted ? `${name} (deleted)` : element("a", jobLink, name),
@@ -180,7 +181,7 @@ class GroupRuns {
     try {
       let cursor = null;
       do {
-        const query = { job_id: group.job_id, cause: group.cause, limit: this.#limit - runs.length, cursor };
+        const query = { ...scopeOf(group), limit: this.#limit - runs.length, cursor };
         const { body } = await read("/v1/dead-runs", { query, signal: this.signal });
         if (requestId !== this.#latestRequest) return;
         runs.push(...body.items);
@@ -221,7 +222,12 @@ class GroupRuns {
 }
 
 function nameOf(group) {
-  return group?.job_name ?? "a deleted job";
+  return group?.task ? `${group.application}.${group.task}` : (group?.job_name ?? "a deleted job");
+}
+
+/** Return the API's filter for the runs of a group. */
+function scopeOf({ team, application, task, job_id, cause }) {
+  return task ? { team, application, task, cause } : { job_id, cause };
 }
 
 async function dismissAll(body) {

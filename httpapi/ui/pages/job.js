@@ -68,9 +68,11 @@ export function showJob(page) {
         failed(top, problem, load, page.heading);
         return;
       }
-      page.title("Job not found");
+      const last = await lastRunOf(page);
+      if (requestId !== latestRequest || page.signal.aborted) return;
+      page.title(last?.job_name ?? "Job not found");
       cards.hidden = versions.root.hidden = true;
-      keepFocus(top, () => top.replaceChildren(page.heading, noSuchJob()));
+      keepFocus(top, () => top.replaceChildren(page.heading, last ? removedJob(last) : noSuchJob()));
     }
   }
 
@@ -118,6 +120,17 @@ function aboutOf({ description, runbook_url: url }) {
   const attributes = { href: url, target: "_blank", rel: "noopener noreferrer", title: url, "data-key": "runbook" };
   const link = /^https?:/i.test(url ?? "") && element("a", attributes, "Runbook");
   return description || link ? element("p", { class: "job-about" }, [description, description && link && " ", link].filter(Boolean)) : null;
+}
+
+async function lastRunOf({ id, signal }) {
+  const found = await read(jobPath(id, "/runs"), { query: { limit: 1 }, signal }).catch(() => null);
+  return found?.body.items[0] ?? null;
+}
+
+/** A task's call deletes its job when it ends, so this is the usual page of one. */
+function removedJob(run) {
+  const last = element("a", { href: runUrl(run.run_id) }, "Its last run");
+  return empty("This job has finished or was deleted.", element("p", {}, last, " ", badge(run.state)));
 }
 
 function noSuchJob() {

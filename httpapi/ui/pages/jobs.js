@@ -18,7 +18,7 @@ const POLL_COST_FACTOR = 20; // A list that is slow to load is refreshed less of
 
 const choice = (name, label, options) => ({ name, label, type: "select", options: Object.entries(options) });
 const FILTERS = [
-  choice("finished", "Show", { "": "Scheduled jobs", true: "Finished jobs", any: "All jobs" }),
+  choice("finished", "Show", { "": "Scheduled jobs", true: "Finished jobs", any: "All jobs", calls: "Calls of tasks" }),
   { name: "q", label: "Search jobs", type: "search", placeholder: "Search by name   /" },
   choice("health", "Health", {
     "": "Any health",
@@ -45,7 +45,10 @@ export function showJobs(page) {
   const filters = filterBar(page, [...FILTERS, ...RARE_FILTERS.filter(({ name }) => page.query.has(name))], restart);
   const query = () => {
     const { finished = "false", ...others } = filters.values();
-    return finished === "any" ? others : { finished, ...others };
+    if (finished === "calls") return { calls: true, ...others };
+    if (finished === "any") return others;
+    const isByName = others.q || others.name || others.prefix;
+    return isByName ? { finished, ...others } : { finished, calls: false, ...others };
   };
   const selection = new Selection({ query, changed: () => load(), signal: page.signal });
   const rows = new JobRows({ filters, selection, signal: page.signal });

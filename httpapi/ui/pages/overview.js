@@ -97,9 +97,17 @@ function tile(label, value, note, href, tone = null) {
   return element("a", { class: tone ? `tile tile-alert tone-${tone}` : "tile", href, "data-key": label }, parts);
 }
 
+/** Return the numbers of jobs by health, in which all unhealthy calls of a task count as one. */
+function jobCounts({ jobs, unhealthy_tasks: tasks }) {
+  const counts = { ...jobs };
+  for (const { health, calls } of tasks) counts[health] -= calls - 1;
+  return counts;
+}
+
 function tilesOf(overview, forecast, team) {
-  const { jobs, queued } = overview;
-  const jobsUrl = (health) => pageUrl("/ui/jobs", { health, team, finished: "any" });
+  const [jobs, queued] = [jobCounts(overview), overview.queued];
+  const isOnlyTasks = (health) => jobs[health] > 0 && jobs[health] === overview.unhealthy_tasks.filter((task) => task.health === health).length;
+  const jobsUrl = (health) => (isOnlyTasks(health) ? pageUrl("/ui/tasks", { team }) : pageUrl("/ui/jobs", { health, team, finished: "any" }));
   const runsUrl = (state) => pageUrl("/ui/runs", { state, team });
   const peak = forecast?.peak_1h;
   return [
@@ -121,7 +129,9 @@ function clusterTile({ cluster: { nodes }, verdict: { severity, findings } }) {
   return tile("Cluster", status, `${live}/${count(nodes.length, "node")} up`, "/ui/cluster", tone);
 }
 
-function attentionOf({ jobs, unhealthy_jobs: unhealthy, unavailable_destinations: outages, dead, cluster }, team) {
+function attentionOf(overview, team) {
+  const { unhealthy_jobs: unhealthy, unhealthy_tasks: tasks, unavailable_destinations: outages, dead, cluster } = overview;
+  const jobs = jobCounts(overview);
   const link = (health, text) => element("a", { href: pageUrl("/ui/jobs", { health, team, finished: "any" }), "data-key": `jobs ${health}` }, text);
   const others = ["quarantined", "paused", "new", "healthy"].filter((health) => jobs[health]);
   const counts = element(
@@ -139,12 +149,12 @@ function attentionOf({ jobs, unhealthy_jobs: unhealthy, unavailable_destinations
     ].find(([applies]) => applies);
     return [element("div", { class: "card-head" }, element("h2", {}, title, status), counts)];
   }
-  const shown = unhealthy.slice(0, JOBS_SHOWN_MAX);
+  const shown = [...tasks, ...unhealthy].slice(0, JOBS_SHOWN_MAX);
   const more = UNHEALTHY.map((health) => [health, jobs[health] - shown.filter((job) => job.health === health).length]);
   const title = outages.length && !shown.length ? `${count(outages.length, "destination is", "destinations are")} unavailable` : `${count(total, "job needs", "jobs need")} attention`;
   return [
     element("div", { class: "card-head" }, element("h2", {}, title), counts),
-    element("ul", { class: "rows" }, outages.map(outageRow), shown.map(unhealthyRow)),
+    element("ul", { class: "rows" }, outages.map(outageRow), shown.map((one) => (one.job_id ? unhealthyRow(one) : taskRow(one)))),
     total > shown.length
       ? element("p", { class: "counts" }, more.map(([health, rest]) => rest > 0 && link(health, shown.length ? `${number(rest)} more ${health}` : count(rest, `${health} job`))))
       : null,
@@ -161,6 +171,20 @@ function outageRow({ team, destination, error, waiting_runs: waiting, since_at: 
     element("span", { class: "soft" }, team),
     element("span", { class: "unhealthy-cause", title: cause }, cause),
     element("span", { class: "soft" }, ago(since)),
+  );
+}
+
+function taskRow({ team, application, task, health, calls, last_failure: failure }) {
+  const error = health === "failing" ? failure : null;
+  const cause = error ? `${count(calls, "call")}: ${error.error}` : count(calls, "call");
+  return element(
+    "li",
+    { class: "unhealthy" },
+    element("span", {}, badge(health)),
+    element("a", { href: pageUrl("/ui/tasks", { team, q: application }), class: "job-name", "data-key": `${team} ${application} ${task} ${health}` }, `${application}.${task}`),
+    element("span", { class: "soft" }, team),
+    element("span", { class: "unhealthy-cause", title: cause }, cause),
+    element("span", { class: "soft" }, error ? ago(error.at) : ""),
   );
 }
 

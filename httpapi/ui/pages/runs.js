@@ -47,6 +47,7 @@ export function showRuns(page) {
     { name: "node", label: "Node" },
     { name: "from", label: "From", type: "time" },
     { name: "to", label: "To", type: "time" },
+    ...["application", "task"].filter((name) => page.query.has(name)).map((name) => ({ name, label: `${name}:`, placeholder: "", hasCaption: true })),
   ];
   const bar = filterBar(page, fields, () => list.restart());
   const list = new RunList(bar, page.signal);

@@ -1,14 +1,15 @@
-// The Tasks page: each application's tasks with their waiting, running and dead runs, and its workers.
+// The Tasks page: each application's tasks with their health, rates and runs, and its workers.
 
 import { element } from "../lib/dom.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
-import { read } from "../lib/api.js";
+import { read, request, writeAll } from "../lib/api.js";
 import { may } from "../lib/identity.js";
 import { count, duration, timeElement } from "../lib/format.js";
-import { confirmAction } from "../components/dialogs.js";
+import { confirmAction, toast } from "../components/dialogs.js";
+import { healthBadge } from "../components/states.js";
 import { REDRIVE_WARNING, redriveAll } from "../components/run_actions.js";
 import { showForm } from "../admin/resource_dialogs.js";
-import { actionsColumn, itemTable, showList, soft, teamFilter } from "../admin/resource_list.js";
+import { actionsColumn, itemTable, link, showList, soft, teamFilter } from "../admin/resource_list.js";
 
 const number = (value) => value.toLocaleString("en-GB");
 
@@ -25,9 +26,10 @@ export function showTasks(page) {
 
   function section(application) {
     const { name, team, release, tasks, workers } = application;
-    const actions = { Redrive: (task) => redrive(application, task), "Find by key": (task) => find(application, task) };
-    const skip = (label, task) => label === "Redrive" && !(task.dead && may("operator", { team }));
-    const columns = [...taskColumns(release), actionsColumn((task) => `${team}/${name}/${task.name}`, actions, skip)];
+    const acts = { Pause: toggle, Resume: toggle, Purge: purge, Redrive: redrive, "Find by key": find };
+    const actions = Object.fromEntries(Object.entries(acts).map(([label, act]) => [label, (task) => act(application, task)]));
+    const skip = (label, task) => !isOffered(task, team)[label];
+    const columns = [...taskColumns(application), actionsColumn((task) => `${team}/${name}/${task.name}`, actions, skip)];
     return element(
       "section",
       { class: "place", "aria-label": `${name} of team ${team}` },
@@ -37,35 +39,73 @@ export function showTasks(page) {
     );
   }
 
+  async function toggle(application, task) {
+    const isPaused = task.paused_at !== null;
+    await request("POST", taskPath(application, task, isPaused ? ":resume" : ":pause"), { body: { team: application.team } }).finally(reload);
+    toast(isPaused ? `Resumed ${task.name}.` : `Paused ${task.name}. Its runs wait until you resume it.`);
+  }
+
+  function purge(application, task) {
+    const act = async () => {
+      const sum = await writeAll(taskPath(application, task, ":purge"), { team: application.team }).finally(reload);
+      toast(`${count(sum("deleted"), "call")} deleted.`);
+    };
+    const message = "Calls that wait for a worker or a retry are deleted and never run. Running, dead and future calls stay.";
+    confirmAction({ title: `Delete the waiting calls of ${task.name}?`, message, verb: "Purge", danger: true, act });
+  }
+
   function redrive({ name: application, team }, { name: task, dead }) {
     const act = () => redriveAll({ team, application, task }).finally(reload);
     confirmAction({ title: `Redrive ${count(dead, "dead run")} of ${task}?`, message: REDRIVE_WARNING, verb: "Redrive", act });
   }
 
   /** Ask for a key, and open the run of its one-off job, or the job if it has no run yet. */
-  function find({ name, team }, task) {
+  function find(application, task) {
     return showForm(page, {
       title: `Find a one-off job of ${task.name}`,
       verb: "Show status",
       extra: [{ path: "key", label: "Key", kind: "text", required: true, hint: "The key that the application scheduled it with. A finished job is found for seven days.", wide: true }],
       async save({ key }) {
-        const path = `/v1/applications/${encodeURIComponent(name)}/tasks/${encodeURIComponent(task.name)}/status`;
-        const { job, run } = (await read(path, { query: { key, team }, signal: page.signal })).body;
+        const { job, run } = (await read(taskPath(application, task, "/status"), { query: { key, team: application.team }, signal: page.signal })).body;
         page.go(run ? runUrl(run.run_id) : jobUrl(job.job_id));
       },
     });
   }
 }
 
-function taskColumns(release) {
+function taskPath(application, task, rest) {
+  return `/v1/applications/${encodeURIComponent(application.name)}/tasks/${encodeURIComponent(task.name)}${rest}`;
+}
+
+function isOffered(task, team) {
+  const mayOperate = may("operator", { team });
+  return {
+    Pause: mayOperate && task.paused_at === null,
+    Resume: mayOperate && task.paused_at !== null,
+    Purge: may("editor", { team }) && task.jobs > 0,
+    Redrive: mayOperate && task.dead > 0,
+    "Find by key": true,
+  };
+}
+
+function taskColumns({ name: application, team, release }) {
+  const runsLink = (task) => link("/ui/runs", { team, application, task: task.name }, element("strong", {}, task.name));
+  const causes = (task) => task.dead_causes.map(({ cause, runs }) => soft(`${number(runs)} ${cause}`));
   const flagged = (value, isBad) => element("span", { class: isBad && "text-bad" }, number(value));
   return [
-    { title: "Task", class: "column-name", cell: (task) => [element("strong", {}, task.name), release && !task.declared && soft("not in the current release")] },
+    { title: "Task", class: "column-name", cell: (task) => [runsLink(task), release && !task.declared && soft("in no live release")] },
+    { title: "Health", class: "column-name", cell: (task) => [healthBadge(task), healthNote(task)] },
+    { title: "Per minute", cell: ({ succeeded_per_min: good, failed_per_min: bad }) => [number(good), bad > 0 && soft(`${number(bad)} failed`)] },
     { title: "Workers", cell: ({ workers, waiting }) => flagged(workers, workers === 0 && waiting > 0) },
     { title: "Waiting", cell: ({ waiting, oldest_waiting_s: age }) => [number(waiting), age !== null && soft(`for up to ${duration(age * 1000)}`)] },
     { title: "Running", cell: ({ running, max_concurrent: limit }) => number(running) + (limit === null ? "" : ` of ${number(limit)}`) },
-    { title: "Dead", cell: ({ dead }) => flagged(dead, dead > 0) },
+    { title: "Dead", class: "column-name", cell: (task) => [flagged(task.dead, task.dead > 0), ...causes(task)] },
   ];
+}
+
+function healthNote({ health, pause_reason: reason, last_failure: failure }) {
+  if (health === "failing") return element("a", { class: "soft", href: runUrl(failure.run_id) }, failure.error);
+  return reason && soft(reason);
 }
 
 function workerColumns(current) {
@@ -73,6 +113,7 @@ function workerColumns(current) {
     { title: "Worker", class: "column-name", cell: (worker) => worker.name },
     { title: "Release", cell: ({ release }) => release && [release, release !== current && soft("not current")] },
     { title: "Concurrency", cell: ({ concurrency }) => (concurrency === null ? null : number(concurrency)) },
+    { title: "Queues", cell: ({ queues }) => queues.join(", ") || "all" },
     { title: "Seen", cell: (worker) => timeElement(worker.seen_at) },
   ];
 }

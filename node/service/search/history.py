@@ -17,7 +17,7 @@ from node.policy.pending_reasons import with_pending_reason
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import SEARCH_S, in_turns, invalid_cursor, take_page
 from node.service.search.archive_search import SEARCHES_MAX, search
-from node.service.search.run_search import LONG_SEARCHES_MAX, find_runs, label_test, labelled_jobs
+from node.service.search.run_search import LONG_SEARCHES_MAX, find_runs, job_test, labelled_jobs
 from statemachine.history.retention import RetentionRule, ended_ms, retention_rule
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import DAY_S
@@ -81,7 +81,9 @@ class RunHistory(BaseService):
         self, selection: Selection, limit: int, index: int, archived_after: str = ""
     ) -> tuple[Newest, list[Run], Read]:
         """Return a page without regard to `keep_runs`, and those of its runs that are not in LMDB."""
-        is_one_job = selection.job_id is not None and not (selection.team or selection.node or selection.labels)
+        is_one_job = selection.job_id is not None and not (
+            selection.team or selection.node or selection.labels or selection.application
+        )
         async with AsyncExitStack() as stack:
             if is_one_job:
                 view, read = stack.enter_context(self._reads.open_at(index))
@@ -103,8 +105,8 @@ class RunHistory(BaseService):
         archived: set[str] = set()
         if found:
             with self._reads.open_at(0) as (view, _):
-                has_labels = label_test(view, selection)
-                for run in (run for run in found if has_labels(run.job_id)):
+                has_job = job_test(view, selection)
+                for run in (run for run in found if has_job(run.job_id)):
                     if (stored := view.run(run.run_id)) is None:
                         if run.state is not RunState.DEAD or run.retries >= view.current_retries_min(run.run_id):
                             archived.add(runs.setdefault(run.run_id, run).run_id)

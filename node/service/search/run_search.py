@@ -23,6 +23,7 @@ from node.interface.jobs import JobFilter
 from node.interface.shared_limit import SharedLimit
 from node.service.core.paging import SEARCH_S, in_turns
 from statemachine.model.records import FINAL_STATES, Run, RunState
+from statemachine.model.tasks import is_of_task
 from statemachine.protocol.codec import decode_run
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import job_id_of
@@ -56,7 +57,7 @@ class _Plan:
 
 async def find_runs(view: ReadView, selection: Selection, limit: int, clock: Clock, long: SharedLimit) -> Newest:
     """Return up to `limit` selected runs. Raise Overloaded if the search is long and `long` stays full."""
-    has_labels = label_test(view, selection)
+    has_job = job_test(view, selection)
     plans = [_Plan(steps, selection.before_id) for steps in _plans(view, selection)]
     started_s = clock.monotonic()
     async with AsyncExitStack() as stack:
@@ -69,7 +70,7 @@ async def find_runs(view: ReadView, selection: Selection, limit: int, clock: Clo
                 run_id = _id_of(step)
                 if run_id < selection.from_id:
                     return Newest(plan.runs)
-                if isinstance(step, Run) and selection.matches(step) and has_labels(step.job_id):
+                if isinstance(step, Run) and selection.matches(step) and has_job(step.job_id):
                     if len(plan.runs) == limit:
                         return Newest(plan.runs, plan.runs[-1].run_id)
                     plan.runs.append(step)
@@ -83,16 +84,18 @@ async def find_runs(view: ReadView, selection: Selection, limit: int, clock: Clo
     return Newest(best.runs, best.reached)
 
 
-def label_test(view: ReadView, selection: Selection) -> Callable[[str], bool]:
-    """Return a test of whether the job with an id has the selected labels. A deleted job has none."""
+def job_test(view: ReadView, selection: Selection) -> Callable[[str], bool]:
+    """Return a test of whether the job with an id has the selected labels and task. A deleted job has no labels."""
     where = JobFilter(team=selection.team, labels=selection.labels)
 
     @cache
-    def has_labels(job_id: str) -> bool:
-        job = view.job(job_id)
-        return job is not None and job.deleted_ms is None and where.fits(job)
+    def is_selected(job_id: str) -> bool:
+        if (job := view.job(job_id)) is None:
+            return False
+        has_labels = not selection.labels or (job.deleted_ms is None and where.fits(job))
+        return has_labels and (selection.application is None or is_of_task(job, selection.application, selection.task))
 
-    return has_labels if selection.labels else lambda _: True
+    return is_selected if selection.labels or selection.application is not None else lambda _: True
 
 
 async def labelled_jobs(view: ReadView, selection: Selection) -> tuple[str, ...] | None:

@@ -1,7 +1,7 @@
 """The application service: register releases, list tasks and workers, and find a one-off job by its key."""
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import islice
 from typing import Unpack
@@ -9,6 +9,7 @@ from typing import Unpack
 from msgspec.structs import replace
 
 from node.base.clock import rfc3339
+from node.base.day_fields import day_field_warnings
 from node.base.wording import plural
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unavailable
 from node.interface.jobs import JobFilter, JobName, JobPut, JobView
@@ -18,10 +19,10 @@ from node.interface.tasks import (
     ApplicationResponse,
     ReleaseRequest,
     ReleaseResponse,
-    TaskResponse,
     TaskWorkerResponse,
 )
 from node.policy.change_effects import dropped_runs
+from node.policy.releases import Registration
 from node.policy.tasks import check_release
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import SEARCH_S, encode_cursor, in_turns
@@ -29,7 +30,8 @@ from node.service.core.proposer import expect_ok
 from node.service.core.reads import find_job
 from node.service.jobs import RETRY_CODES, TRIES_MAX, Jobs, job_view, put_result, require_waiting_client
 from node.service.search.history import RunHistory
-from statemachine.access.idempotency import last_job_key
+from node.service.tasks.descriptions import DeadByTask, dead_by_task, task_response
+from statemachine.jobs.completed import last_job_key
 from statemachine.model.limits import APPLICATION_SCHEDULES_MAX, APPLICATION_TASKS_MAX, TEAM_APPLICATIONS_MAX
 from statemachine.model.records import Job, Run
 from statemachine.model.targets import APPLICATION_NAME, TaskTarget
@@ -40,7 +42,6 @@ from statemachine.store.keys import KEY_BYTES_MAX, run_id_of
 from statemachine.store.tasks import application_key, task_key
 
 TASKS_SHOWN_MAX = 2 * APPLICATION_TASKS_MAX
-DEAD_GROUPS_READ_MAX = 10_000
 
 
 class Applications(BaseService):
@@ -59,7 +60,7 @@ class Applications(BaseService):
         """Return an application, or raise NotFound."""
         async with self._reads.scan_at(await self._reads.read_index(consistency)) as (view, read):
             _existing_key(view, team, name)
-            return await self._describe(view, team, name, await _dead_counts(view, team)), read
+            return await self._describe(view, team, name, await dead_by_task(view, team)), read
 
     async def list(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[ApplicationResponse]:
         """List the applications of one team or of all, by team and name. A slow page is short."""
@@ -70,37 +71,32 @@ class Applications(BaseService):
             names = view.task_index.names(team, (after or "").encode()[: KEY_BYTES_MAX - 1])
             async for owner, name in in_turns(names):
                 if owner not in dead:
-                    dead[owner] = await _dead_counts(view, owner)
+                    dead[owner] = await dead_by_task(view, owner)
                 items.append(await self._describe(view, owner, name, dead[owner]))
                 if len(items) == limit or self._clock.monotonic() > deadline_s:
                     break
             last = application_key(items[-1].team, items[-1].name).decode() if next(names, None) else None
         return Page(items=items, next_cursor=encode_cursor(listing, last), read=read)
 
-    async def _describe(self, view: ReadView, team: str, name: str, dead: Counter[TaskTarget]) -> ApplicationResponse:
+    async def _describe(self, view: ReadView, team: str, name: str, dead: DeadByTask) -> ApplicationResponse:
         index, key, now_ms = view.task_index, application_key(team, name), self._clock.wall_ms()
         workers, tasks, known = [], [], Counter[int]()
         async for one in in_turns(index.live_workers(key, now_ms)):
             known.update(set(one.tasks))
             seen_at = rfc3339(one.seen_ms)
             workers.append(
-                TaskWorkerResponse(name=one.name, release=one.release, concurrency=one.concurrency, seen_at=seen_at)
+                TaskWorkerResponse(
+                    name=one.name,
+                    release=one.release,
+                    concurrency=one.concurrency,
+                    queues=list(one.queues),
+                    seen_at=seen_at,
+                )
             )
         async for task_name, task in in_turns(islice(index.tasks(key), TASKS_SHOWN_MAX)):
             backlog = index.backlog(task_key(key, task_name), now_ms)
-            tasks.append(
-                TaskResponse(
-                    name=task_name,
-                    declared=task.is_declared,
-                    max_concurrent=task.max_concurrent,
-                    workers=known[task_checksum(task_name)],
-                    jobs=task.jobs,
-                    waiting=backlog.runs,
-                    running=task.running,
-                    dead=dead[TaskTarget(application=name, task=task_name)],
-                    oldest_waiting_s=backlog.age_ms / 1000 if backlog.runs else None,
-                )
-            )
+            knowing = known[task_checksum(task_name)]
+            tasks.append(task_response(task_name, task, backlog, knowing, dead.get((name, task_name), []), now_ms))
         stored = index.application(key) or Application()
         registered_at = None if stored.registered_ms is None else rfc3339(stored.registered_ms)
         return ApplicationResponse(
@@ -127,47 +123,64 @@ class Applications(BaseService):
     # --- Changes
 
     async def register(self, team: str, name: str, request: ReleaseRequest) -> ReleaseResponse:
-        """Make a release current, unless a newer one is alive. Idempotent. Raise Invalid or Conflict."""
+        """Store the tasks and schedules that a release defines. Idempotent. Raise Invalid or Conflict."""
         check_release(team, name, request)
-        key = application_key(team, name)
         for _ in range(TRIES_MAX):
-            with await self._reads.open() as (view, _read):
-                stored = view.task_index.application(key) or Application()
-                cutoff_ms = view.task_index.silent_until_ms(self._clock.wall_ms())
-            if not request.force and stored.has_newer_release(request.release, cutoff_ms):
-                is_current, current = stored.release == request.release, str(stored.release)
-                return ReleaseResponse(
-                    is_current=is_current, current_release=current, saved=[], deleted=[], warnings=[]
-                )
-            puts, dropped = await self._plan(team, name, request), await self._dropped(team, name, request)
-            warnings = [*self._missing_tasks(key, request, dropped), *await self._dropped_work(dropped)]
-            now_ms = self._clock.wall_ms()
-            deletes = (DeleteJob(now_ms=now_ms, job_id=job.job_id, expected_version=job.version) for job in dropped)
-            command = RegisterRelease(
-                now_ms=now_ms,
-                team=team,
-                application=name,
-                release=request.release,
-                tasks={task.name: task.max_concurrent for task in request.tasks},
-                changes=(*deletes, *puts.values()),  # Deletions make room under `max_jobs`.
-                expected_version=stored.version,
-                force=request.force,
-            )
-            require_waiting_client()
-            reply = await self._proposer.propose(command)
-            if reply.code not in (*RETRY_CODES, "name_taken", "unknown_job"):
-                _check_registration(team, puts, reply)
-                saved, deleted = [put.job.name for put in puts.values()], [job.name for job in dropped]
-                return ReleaseResponse(
-                    is_current=True, current_release=request.release, saved=saved, deleted=deleted, warnings=warnings
-                )
+            if response := await self._try_to_register(team, name, request):
+                return response
         raise Unavailable("The application or its schedules kept changing during the registration. Retry.")
 
-    async def _plan(self, team: str, name: str, request: ReleaseRequest) -> dict[int, PutJob]:
-        """Return the commands for the schedules that differ from the stored ones, by their place in the request."""
+    async def _try_to_register(self, team: str, name: str, request: ReleaseRequest) -> ReleaseResponse | None:
+        """Return None if another change came first."""
+        key = application_key(team, name)
+        with await self._reads.open() as (view, _read):
+            registration = Registration(view.task_index, key, request, self._clock.wall_ms())
+        is_current = registration.is_current
+        current = request.release if is_current else str(registration.stored.release)
+        response = ReleaseResponse(is_current=is_current, current_release=current, saved=[], deleted=[], warnings=[])
+        if registration.is_overruled:
+            return response
+        puts = await self._plan(team, name, request, registration.limits)
+        others = await self._other_schedules(team, name, request) if is_current else []
+        dropped = list(filter(registration.drops, others))
+        keeps_others = len(others) > len(dropped) or registration.other_tasks != registration.dropped_tasks
+        has_leftovers = keeps_others or not is_current
+        if not (puts or dropped or registration.is_news(has_leftovers=has_leftovers)):
+            return response
+        warnings = [*self._missing_tasks(key, registration, dropped), *await self._dropped_work(dropped)]
+        warnings += [
+            f"{put.job.name}: {one}" for put in puts.values() for one in day_field_warnings(put.job.expressions)
+        ]
+        now_ms = self._clock.wall_ms()
+        deletes = (DeleteJob(now_ms=now_ms, job_id=job.job_id, expected_version=job.version) for job in dropped)
+        command = RegisterRelease(
+            now_ms=now_ms,
+            team=team,
+            application=name,
+            release=request.release,
+            tasks=registration.limits,
+            changes=(*deletes, *puts.values()),  # Deletions make room under `max_jobs`.
+            expected_version=registration.stored.version,
+            force=request.force,
+            scheduled=registration.scheduled,
+            dropped=tuple(registration.dropped_tasks),
+            has_leftovers=has_leftovers,
+        )
+        require_waiting_client()
+        reply = await self._proposer.propose(command)
+        if reply.code in (*RETRY_CODES, "name_taken", "unknown_job"):
+            return None
+        _check_registration(team, puts, reply)
+        saved, deleted = [put.job.name for put in puts.values()], [job.name for job in dropped]
+        return replace(response, saved=saved, deleted=deleted, warnings=warnings)
+
+    async def _plan(self, team: str, name: str, request: ReleaseRequest, tasks: Container[str]) -> dict[int, PutJob]:
+        """Return the commands for the changed schedules of these tasks, by their place in the request."""
         puts = {}
         async with self._reads.scan_at(0) as (view, _):
             async for number, schedule in in_turns(enumerate(request.schedules)):
+                if isinstance(schedule.target, TaskTarget) and schedule.target.task not in tasks:
+                    continue
                 with _about_schedule(number, schedule.name):
                     job_name = JobName(team, schedule.name)
                     if (stored := find_job(view, job_name)) is not None and not _is_schedule_of(name, stored):
@@ -178,7 +191,7 @@ class Applications(BaseService):
                         puts[number] = plan
         return puts
 
-    async def _dropped(self, team: str, name: str, request: ReleaseRequest) -> Sequence[Job]:
+    async def _other_schedules(self, team: str, name: str, request: ReleaseRequest) -> Sequence[Job]:
         """Return the application's schedules that the release lacks."""
         where, kept = JobFilter(team=team, labels=((SCHEDULE_LABEL, name),)), {job.name for job in request.schedules}
         jobs, cursor = [], None
@@ -201,15 +214,18 @@ class Applications(BaseService):
                     warnings.append(f"Deleting the schedule {job.name} dropped {plural(count, 'due run')}.")
         return warnings
 
-    def _missing_tasks(self, key: bytes, request: ReleaseRequest, dropped: Sequence[Job]) -> Sequence[str]:
-        declared = {task.name for task in request.tasks}
+    def _missing_tasks(self, key: bytes, registration: Registration, dropped: Sequence[Job]) -> Sequence[str]:
+        """Return a warning for each task that still has jobs, but that the current release lacks."""
+        if not registration.is_current:
+            return []
         deleted = Counter(job.target.task for job in dropped if isinstance(job.target, TaskTarget))
+        kept = {*registration.limits, *registration.other_tasks}.difference(registration.dropped_tasks)
         with self._reads.open_at(0) as (view, _):
             return [
-                f"{plural(task.jobs - deleted[name], 'job names', 'jobs name')} the task {name}, which this release "
-                "lacks. Keep the task until that work is done, or delete the jobs."
+                f"{plural(task.jobs - deleted[name], 'job names', 'jobs name')} the task {name}, which no live release "
+                "has. Keep the task until that work is done, or delete the jobs."
                 for name, task in islice(view.task_index.tasks(key), TASKS_SHOWN_MAX)
-                if name not in declared and task.jobs > deleted[name]
+                if name not in kept and task.jobs > deleted[name]
             ]
 
     async def delete(self, team: str, name: str) -> None:
@@ -231,14 +247,6 @@ def _existing_key(view: ReadView, team: str, name: str) -> bytes:
     if APPLICATION_NAME.errors("", name) or not (index.application(key) or next(index.tasks(key), None)):
         raise NotFound(f"Team {team} has no application {name}.")
     return key
-
-
-async def _dead_counts(view: ReadView, team: str) -> Counter[TaskTarget]:
-    counts: Counter[TaskTarget] = Counter()
-    async for group in in_turns(islice(view.dead_list.groups(team, None, None), DEAD_GROUPS_READ_MAX)):
-        if (job := view.job(group.job_id)) is not None and isinstance(job.target, TaskTarget):
-            counts[job.target] += group.runs
-    return counts
 
 
 def _is_schedule_of(application: str, job: Job) -> bool:

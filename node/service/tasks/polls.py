@@ -1,5 +1,7 @@
 """The service that answers the polls of task workers."""
 
+from itertools import compress
+
 import msgspec
 from msgspec.structs import replace
 
@@ -7,17 +9,19 @@ from node.base.clock import rfc3339
 from node.interface.access import HAS_CLIENT_LEFT
 from node.interface.errors import Conflict, Overloaded
 from node.interface.runs import COMPLETION_TEXT_LENGTH_MAX
-from node.interface.tasks import PollRequest, PollResponse, TaskAttempt, TaskRunResponse
+from node.interface.tasks import PollRequest, PollResponse, TaskAttempt, TaskReport, TaskRunResponse
 from node.policy.retry import retry_at_ms
 from node.policy.tasks import check_poll
 from node.runlogs.store import RunLogs
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok
 from node.service.tasks.applications import too_many_applications
+from node.service.tasks.live_output import LiveOutput, encoded
 from node.service.tasks.waiting import WaitingPolls
 from raftlog.base.interface import Lane
 from statemachine.model.limits import APPLICATION_WORKERS_MAX
-from statemachine.model.tasks import TaskWorker
+from statemachine.model.records import Job, Run
+from statemachine.model.tasks import Application, TaskWorker
 from statemachine.protocol.commands import Heartbeat, PollReply, PollTasks, PulledRun, TaskResult
 from statemachine.store.keys import due_ms_of, job_id_of
 from statemachine.store.tasks import application_key
@@ -25,6 +29,10 @@ from statemachine.tasks.applications import is_recently_seen
 
 TRIES_MAX = 5
 """Proposals of a poll whose team has used up its budget in the log entry."""
+REJECTED_WAIT_S_MAX = 10
+"""A rejected run waits a second longer each time, up to this. A worker that accepts it may start at any moment."""
+SUSPECT_LOSSES = 3
+"""Lost attempts after which a run may be what crashes its workers, or only have been beside that one."""
 OVERTAKEN_MAX = 100
 """A poll that is further behind was not delayed, but comes from a new process with an old name."""
 
@@ -35,6 +43,7 @@ class Polls(BaseService):
     def __init__(self, deps: Dependencies, *, logs: RunLogs) -> None:
         super().__init__(deps)
         self._logs = logs
+        self._output = LiveOutput(deps, logs=logs)
         self._waiting = WaitingPolls(deps)
 
     async def poll(self, team: str, application: str, request: PollRequest) -> PollResponse:
@@ -68,7 +77,7 @@ class Polls(BaseService):
             return view.task_index.worker(key, request.worker) or TaskWorker(name=request.worker)
 
     async def _commit(self, team: str, application: str, request: PollRequest, started_s: float) -> PollResponse:
-        outputs = [(report.output or "").encode("utf-8", "replace") for report in request.results]
+        outputs = [encoded(report.output) for report in request.results]
         results = await self._results(request, outputs)
         if HAS_CLIENT_LEFT.get()():  # A dead worker would hold its runs for a whole lease.
             request = replace(request, capacity=0, sequence=0)
@@ -84,6 +93,9 @@ class Polls(BaseService):
             sequence=request.sequence,
             capacity=request.capacity,
             is_leaving=request.leaving,
+            queues=request.queues,
+            ahead=request.ahead if request.results else 0,
+            quick_tasks=tuple(sorted(set(request.quick_tasks) & set(request.tasks))),
             results=results,
             heartbeats=tuple(
                 Heartbeat(now_ms=now_ms, run_id=beat.run_id, token=beat.fence_token, progress=_line(beat.progress))
@@ -94,13 +106,12 @@ class Polls(BaseService):
             reply = await self._propose(command)
             for result, output, attempt in zip(results, outputs, reply.logs, strict=True):
                 if attempt:
-                    log = self._logs.open(result.run_id, attempt, team)
-                    log.write(output)
-                    self._logs.close(log)
+                    self._output.finish(result.run_id, attempt, team, output)
+        self._output.add(team, list(compress(request.heartbeats, reply.extended)))
         return self._response(application_key(team, application), request, reply, waited_s)
 
     async def _results(self, request: PollRequest, outputs: list[bytes]) -> tuple[TaskResult, ...]:
-        failed = [report.run_id for report in request.results if report.outcome in ("failed", "timed_out")]
+        failed = [report for report in request.results if report.outcome in ("failed", "timed_out", "rejected")]
         retry_times = await self._retry_times(failed) if failed else {}
         return tuple(
             TaskResult(
@@ -116,14 +127,21 @@ class Polls(BaseService):
             for report, output in zip(request.results, outputs, strict=True)
         )
 
-    async def _retry_times(self, run_ids: list[str]) -> dict[str, int]:
+    async def _retry_times(self, reports: list[TaskReport]) -> dict[str, int]:
         with await self._reads.open() as (view, _):
-            now_ms, random = self._clock.wall_ms(), self._deps.random
             return {
-                run.run_id: retry_at_ms(job, run.backoffs + 1, now_ms=now_ms, retry_after_s=None, random=random)
-                for run in map(view.run, run_ids)
-                if run is not None and (job := view.job(run.job_id)) is not None
+                report.run_id: self._retry_at_ms(job, run, report)
+                for report in reports
+                if (run := view.run(report.run_id)) is not None and (job := view.job(run.job_id)) is not None
             }
+
+    def _retry_at_ms(self, job: Job, run: Run, report: TaskReport) -> int:
+        now_ms = self._clock.wall_ms()
+        if report.retry_after_s is not None:
+            return now_ms + round(report.retry_after_s * 1000)
+        if report.outcome == "rejected":
+            return now_ms + 1000 * min(run.backoffs + 1, REJECTED_WAIT_S_MAX)
+        return retry_at_ms(job, run.backoffs + 1, now_ms=now_ms, retry_after_s=None, random=self._deps.random)
 
     async def _propose(self, command: PollTasks) -> PollReply:
         for _ in range(TRIES_MAX):
@@ -146,13 +164,14 @@ class Polls(BaseService):
             runs=list(map(_run_response, reply.runs)),
             fenced=[TaskAttempt(run_id=one.run_id, fence_token=one.fence_token) for one, is_ok in reports if not is_ok],
             waited_s=int(waited_s * 1000) / 1000,
-            is_current=request.release is None or request.release == self._release(key),
+            is_current=request.release is None or self._is_settled(key, request.release),
         )
 
-    def _release(self, key: bytes) -> str | None:
+    def _is_settled(self, key: bytes, release: str) -> bool:
+        """Return whether the workers of a release need not register it again."""
         with self._reads.open_at(0) as (view, _):
-            application = view.task_index.application(key)
-        return None if application is None else application.release
+            application = view.task_index.application(key) or Application()
+        return application.release == release and not application.has_leftovers
 
 
 def _line(text: str | None) -> str | None:
@@ -176,4 +195,6 @@ def _run_response(run: PulledRun) -> TaskRunResponse:
         kill_grace_s=run.kill_grace_s,
         lease_s=run.lease_s,
         holds_lock=run.holds_lock,
+        is_suspect=run.losses >= SUSPECT_LOSSES,
+        max_retries=run.max_retries,
     )

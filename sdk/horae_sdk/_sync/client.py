@@ -26,6 +26,7 @@ from horae_sdk._requests import (
     name_of,
     parse_addresses,
     path_of,
+    task_path,
     with_query,
     without_none,
     without_password,
@@ -224,8 +225,8 @@ class Client:
     ) -> models.JobPageResponse:
         """Return a page of jobs.
 
-        Filters: team, name, prefix, q, label, state, health, finished, target, source, calendar, sort and consistency.
-        `label` and `health` also take a list.
+        Filters: team, name, prefix, q, label, state, health, finished, target, calls, source, calendar, sort and
+        consistency. `label` and `health` also take a list.
         """
         return self._get("/v1/jobs", limit=limit, cursor=cursor, **filters)
 
@@ -396,6 +397,8 @@ class Client:
         labels: Sequence[str] = (),
         node: str | None = None,
         job_id: str | None = None,
+        application: str | None = None,
+        task: str | None = None,
         from_: str | datetime | None = None,
         to: str | datetime | None = None,
         limit: int | None = None,
@@ -408,6 +411,8 @@ class Client:
             "team": team,
             "node": node,
             "job_id": job_id,
+            "application": application,
+            "task": task,
             "label": list(labels),
         }
         return self._get("/v1/runs", from_=from_, to=to, limit=limit, cursor=cursor, consistency=consistency, **filters)
@@ -470,13 +475,23 @@ class Client:
         *,
         team: str | None = None,
         job_id: str | None = None,
+        by_task: bool | None = None,
         limit: int | None = None,
         cursor: str | None = None,
         consistency: Consistency | None = None,
     ) -> models.DeadRunGroupPageResponse:
-        """Return a page of dead runs grouped by job and cause, latest failure first, with `total_runs` and `as_of`."""
+        """Return a page of dead runs grouped by job and cause, latest failure first, with `total_runs` and `as_of`.
+
+        `by_task` merges the groups of each task's jobs by exception type.
+        """
         return self._get(
-            "/v1/dead-run-groups", team=team, job_id=job_id, limit=limit, cursor=cursor, consistency=consistency
+            "/v1/dead-run-groups",
+            team=team,
+            job_id=job_id,
+            by_task=by_task,
+            limit=limit,
+            cursor=cursor,
+            consistency=consistency,
         )
 
     def dead_runs(
@@ -505,13 +520,17 @@ class Client:
         team: str | None = None,
         job_id: str | None = None,
         cause: str | None = None,
+        application: str | None = None,
+        task: str | None = None,
         cursor: str | None = None,
     ) -> models.DismissedResponse:
-        """Dismiss a batch of the dead runs of a team, a job or a group. Return `dismissed` and `next_cursor`.
+        """Dismiss a batch of the dead runs of a team, a job, a group or a task. Return `dismissed` and `next_cursor`.
 
         `as_of` comes from `dead_run_groups`. Runs that died after that call are not dismissed.
         """
-        body = without_none(as_of=as_of, team=team, job_id=job_id, cause=cause, cursor=cursor)
+        body = without_none(
+            as_of=as_of, team=team, job_id=job_id, cause=cause, application=application, task=task, cursor=cursor
+        )
         return self._json("POST", "/v1/runs:dismiss", body=body)
 
     def redrive_run(self, run_id: str) -> models.RunResponse:
@@ -718,8 +737,29 @@ class Client:
 
     def task_status(self, application: str, task: str, key: str, team: str | None = None) -> models.TaskStatusResponse:
         """Return a task's one-off `job` and its `run`, also for seven days after it has finished. Raises NotFound."""
-        suffix = path_of("tasks", task, "/status").removeprefix("/v1")
-        return self._get(path_of("applications", application, suffix), key=key, team=team)
+        return self._get(task_path(application, task, "/status"), key=key, team=team)
+
+    def pause_task(self, application: str, task: str, team: str | None = None, *, reason: str | None = None) -> None:
+        """Keep workers from taking the task's runs, which wait until `resume_task`."""
+        self._task_action(application, task, ":pause", without_none(team=team, reason=reason))
+
+    def resume_task(self, application: str, task: str, team: str | None = None) -> None:
+        """End the pause of a task."""
+        self._task_action(application, task, ":resume", without_none(team=team))
+
+    def purge_task(self, application: str, task: str, team: str | None = None, *, future: bool = False) -> int:
+        """Delete the task's calls that wait and, with `future`, those that are not due. Return their number."""
+        deleted, cursor = 0, None
+        while True:
+            body = without_none(team=team, future=future, cursor=cursor)
+            page = self._decode(self._task_action(application, task, ":purge", body), read_only=False)
+            deleted, cursor = deleted + page["deleted"], page["next_cursor"]
+            if cursor is None:
+                return deleted
+
+    def _task_action(self, application: str, task: str, action: str, body: Mapping[str, Any]) -> bytes:
+        headers = {"Content-Type": "application/json"}
+        return self._transport.send("POST", task_path(application, task, action), headers, encode_json(body))
 
     def delete_application(self, name: str, *, team: str | None = None) -> None:
         """Delete an application's releases and its list of workers. Raises Conflict if it has jobs."""

@@ -11,18 +11,21 @@ from bisect import bisect_right
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any
 
 from django.conf import settings
 from django.tasks.backends.base import BaseTaskBackend
-from django.tasks.base import Task, TaskContext, TaskError, TaskResult, TaskResultStatus
+from django.tasks.base import DEFAULT_TASK_QUEUE_NAME, Task, TaskContext, TaskError, TaskResult, TaskResultStatus
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
-from horae_sdk.django.project import defer_until_commit, discover, tasks
-from horae_sdk.tasks import DoNotRetry, current_run
+from horae_sdk.django.project import discover, tasks
+from horae_sdk.django.transactions import after_commit
+from horae_sdk.tasks import current_run
+from horae_sdk.tasks.context import make_final
 from horae_sdk.tasks.status import Status, read_output
 
 PRIORITY_STEPS = (-99, -49, -9, -1, 0, 1, 2, 10, 50)
@@ -86,16 +89,12 @@ class HoraeBackend(BaseTaskBackend):
         if when is not None and timezone.is_naive(when):
             when = timezone.make_aware(when, timezone.get_default_timezone())
         options = {**self.options, "priority": bisect_right(PRIORITY_STEPS, task.priority)}
+        if task.queue_name != DEFAULT_TASK_QUEUE_NAME:
+            options["queue"] = task.queue_name
         options.pop("max_concurrent", None)  # It belongs to the declaration.
         declared = tasks.declared[task.module_path].using(**options)
-        store = declared.prepare(enqueued.key, when or timedelta(0), result.args, result.kwargs, enqueued)
-
-        def send() -> None:
-            store()
-            task_enqueued.send(type(self), task_result=result)
-
-        if not defer_until_commit(send):
-            send()
+        declared.schedule(enqueued.key, when or timedelta(0), result.args, result.kwargs, enqueued)
+        after_commit(partial(task_enqueued.send, type(self), task_result=result))
         return result
 
     def get_result(self, result_id: str) -> TaskResult:
@@ -133,7 +132,7 @@ def _normalized(value: object) -> Any:
     try:
         return normalize_json(value)
     except (TypeError, ValueError) as error:  # The work is done, so a retry would repeat it.
-        raise DoNotRetry(f"The result cannot be stored. {error}. Return JSON types.") from None
+        raise make_final(TypeError(f"The result cannot be stored. {error}. Return JSON types.")) from None
 
 
 def _digest(task: Task) -> str:

@@ -1,6 +1,6 @@
 """The tasks of a Django project: their settings, discovery, transactions and database connections."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from importlib import import_module
@@ -10,30 +10,14 @@ from asgiref.sync import SyncToAsync
 from django.apps import apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
-from django.db import close_old_connections, connections, reset_queries
+from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, reset_queries
 from django.utils.module_loading import autodiscover_modules
 
-from horae_sdk.errors import BadArgument, ClientError
+from horae_sdk.django.outbox import OutboxSender
+from horae_sdk.django.transactions import CommitSender
+from horae_sdk.errors import BadArgument
 from horae_sdk.tasks import Tasks
 from horae_sdk.tasks.calls import AroundRun
-
-
-def defer_until_commit(send: Callable[[], object]) -> bool:
-    """Call `send` once the open transactions of all databases have committed. Return False if there are none."""
-    uncommitted = {one.alias for one in connections.all(initialized_only=True) if one.in_atomic_block}
-
-    def committed(alias: str) -> None:
-        uncommitted.discard(alias)
-        if not uncommitted:
-            try:
-                send()
-            except ClientError as error:
-                error.add_note("The transaction has committed. Its later tasks and on_commit callbacks were skipped.")
-                raise
-
-    for alias in uncommitted:
-        connections[alias].on_commit(partial(committed, alias))
-    return bool(uncommitted)
 
 
 @contextmanager
@@ -58,14 +42,17 @@ def _reset_connections() -> None:
 
 
 def _from_settings() -> Tasks:
+    arguments = dict(getattr(settings, "HORAE", {}))
+    has_database = connections.settings[DEFAULT_DB_ALIAS]["ENGINE"] != "django.db.backends.dummy"
+    has_outbox = arguments.pop("outbox", has_database)
     try:
-        configured = Tasks(**getattr(settings, "HORAE", {}))
+        configured = Tasks(**arguments)
     except (TypeError, BadArgument) as error:
         raise ImproperlyConfigured(
             f'The setting HORAE must have the arguments of Tasks, as in HORAE = {{"name": "shop"}}. {error}'
         ) from None
     configured.around_run = partial(_like_a_request, configured.around_run)
-    configured.defer = defer_until_commit
+    configured.sender = (OutboxSender if has_outbox else CommitSender)(configured.jobs)
     return configured
 
 

@@ -3,7 +3,7 @@
 import asyncio
 import re
 import ssl
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from typing import Any, Unpack, overload
@@ -11,11 +11,13 @@ from typing import Any, Unpack, overload
 from horae_sdk.errors import ClientError
 from horae_sdk.models import TaskOptions
 from horae_sdk.tasks.calls import AroundRun
+from horae_sdk.tasks.in_process import InProcessWorker
 from horae_sdk.tasks.jobs import Jobs, log
+from horae_sdk.tasks.options import check_schedule
 from horae_sdk.tasks.release import Release
+from horae_sdk.tasks.sender import Sender
 from horae_sdk.tasks.supervisor import CONCURRENCY, GRACE_S, Supervisor, check_limits, is_temporary
-from horae_sdk.tasks.task import Defer, Task
-from horae_sdk.tasks.threads import ThreadSlot, in_daemon_thread
+from horae_sdk.tasks.task import Task
 
 DEADLINE_S = 5.0
 _TASK_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}")
@@ -47,7 +49,7 @@ class Tasks:
         )
         self.declared: dict[str, Task[..., Any]] = {}
         self.around_run: AroundRun = around_run or nullcontext
-        self.defer: Defer = lambda send: False
+        self.sender = Sender(self.jobs)
 
     @overload
     def task[**P, R](self, function: Callable[P, R], /) -> Task[P, R]: ...
@@ -57,41 +59,56 @@ class Tasks:
     ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
 
     def task(self, function: Any = None, /, *, name: str | None = None, **options: Unpack[TaskOptions]) -> Any:
-        """Declare a function as a task, to be run with `Task.schedule`.
+        """Declare a function as a task, to be run with `Task.enqueue` or `Task.schedule`.
 
         `name` defaults to the function's. `options` are job fields, such as `max_retries`; `timeout_s` defaults to
-        an hour. `max_concurrent` limits the task's runs across all keys and workers.
+        an hour. `max_concurrent` limits the task's runs across all keys and workers. `queue` selects the workers.
         """
         declare = partial(self._declare, name=name, options=options, schedule=None)
         return declare if function is None else declare(function)
 
     def cron[**P, R](
-        self, schedule: str | list[str], *, name: str | None = None, **options: Unpack[TaskOptions]
+        self,
+        schedule: str | list[str],
+        *,
+        name: str | None = None,
+        args: Mapping[str, Any] | None = None,
+        **options: Unpack[TaskOptions],
     ) -> Callable[[Callable[P, R]], Task[P, R]]:
-        """Declare a task that runs on a schedule. A cron expression needs `tz`. See `task` for the options."""
+        """Declare a task that runs on a schedule. A cron expression needs `tz`.
+
+        `args` has the function's keyword arguments. See `task` for the options.
+        """
         if callable(schedule):
             raise TypeError('cron needs a schedule, as in @tasks.cron("0 2 * * *", tz="UTC").')
-        return partial(self._declare, name=name, options=options, schedule=schedule)
+        return partial(self._declare, name=name, options=options, schedule=schedule, args=args)
 
     def _declare[**P, R](
-        self, function: Callable[P, R], name: str | None, options: Mapping[str, Any], schedule: str | list[str] | None
+        self,
+        function: Callable[P, R],
+        name: str | None,
+        options: Mapping[str, Any],
+        schedule: str | list[str] | None,
+        args: Mapping[str, Any] | None = None,
     ) -> Task[P, R]:
         name = name or getattr(function, "__name__", "")
         if not _TASK_NAME.fullmatch(name):
             raise ValueError(f"The task name {name!r} must be 1 to 128 characters from A-Z a-z 0-9 _ . -. Pass name=.")
         if name in self.declared:
             raise ValueError(f"Two tasks are named {name}. Pass name= to one of them.")
-        task = Task(function, name, options, self.jobs, lambda send: self.defer(send))
+        task = Task(function, name, options, self.jobs, self.sender)
         if schedule is not None:
-            task.parameters.bind()  # A schedule passes no arguments.
-            self.jobs.schedules[name] = schedule
+            check_schedule(name, schedule)
+            arguments = task.parameters.encode(task.parameters.bind(**args or {}))
+            self.jobs.schedules[name] = {"schedule": schedule, "args": arguments}
         self.declared[name] = task
         return task
 
     def sync(self, *, force: bool = False) -> bool:
-        """Register this release, as a starting worker does: store its schedules and limits, and delete the others.
+        """Register this release, as a starting worker does: store its schedules and limits. Raises ClientError.
 
-        Return False, having changed nothing, if a newer release is running and `force` is not set. Raises ClientError.
+        Return False if a newer release is running, which keeps defining the tasks that both have. `force` overrides
+        that release, and deletes every other schedule at once.
         """
         release = Release(self.jobs, self.declared)
         release.register(self.jobs.client, force=force)
@@ -99,14 +116,19 @@ class Tasks:
 
     @asynccontextmanager
     async def lifespan(
-        self, app: object = None, *, concurrency: int = CONCURRENCY, grace_s: float = GRACE_S
+        self,
+        app: object = None,
+        *,
+        concurrency: int = CONCURRENCY,
+        grace_s: float = GRACE_S,
+        queues: Sequence[str] = (),
     ) -> AsyncIterator[None]:
         """Run a worker inside this process, as in `FastAPI(lifespan=tasks.lifespan)`.
 
         Async functions run on the calling event loop. Others run in threads, which cannot be killed. A configuration
         error raises ClientError at the start, but an unavailable cluster does not.
         """
-        check_limits(concurrency, grace_s)
+        check_limits(concurrency, grace_s, queues)
         release = Release(self.jobs, self.declared)
         try:
             await asyncio.to_thread(release.register, self.jobs.client)
@@ -116,16 +138,14 @@ class Tasks:
         if Jobs.test_client is not None:  # The test decides what runs.
             yield
             return
-        slots = [ThreadSlot(self.declared, self.around_run, asyncio.get_running_loop()) for _ in range(concurrency)]
-        supervisor = Supervisor(release, self.declared, slots, grace_s)
-        loop = asyncio.SelectorEventLoop()  # A function that blocks the application's loop must not delay heartbeats.
-        working = in_daemon_thread(partial(_supervise, supervisor, loop))
+        supervise = partial(Supervisor, release, self.declared, grace_s=grace_s, queues=queues)
+        worker = InProcessWorker(supervise, self.declared, self.around_run, concurrency)
+        worker.ended.add_done_callback(_log_failure)
         try:
             yield
         finally:
-            loop.call_soon_threadsafe(supervisor.stop)
-            await working
-            loop.close()
+            worker.stop()
+            await asyncio.wait([worker.ended])
             self.close()
 
     def close(self) -> None:
@@ -133,8 +153,6 @@ class Tasks:
         self.jobs.client.close()
 
 
-def _supervise(supervisor: Supervisor, loop: asyncio.AbstractEventLoop) -> None:
-    try:
-        loop.run_until_complete(supervisor.run())
-    except Exception as error:
-        log.error("The worker has stopped: %s", error, exc_info=not isinstance(error, ClientError))
+def _log_failure(ended: asyncio.Future[None]) -> None:
+    if (error := ended.exception()) is not None:
+        log.error("The worker has stopped: %s", error, exc_info=None if isinstance(error, ClientError) else error)

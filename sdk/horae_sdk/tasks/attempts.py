@@ -1,7 +1,7 @@
 """An attempt that a worker holds, and the timers that stop its function."""
 
 import asyncio
-from typing import Protocol
+from typing import Any, Protocol
 
 from horae_sdk.tasks.calls import STOPPED, Assignment, Report
 from horae_sdk.tasks.jobs import log
@@ -21,6 +21,9 @@ class Slot(Protocol):
 
     async def call(self, assignment: Assignment) -> Report:
         """Run the function, and return only when it is no longer running."""
+
+    def output_so_far(self) -> str:
+        """Return the start of the running function's log."""
 
     def interrupt(self) -> None:
         """Ask the function to stop."""
@@ -43,6 +46,15 @@ class Attempt:
         self._lease_timer: asyncio.TimerHandle | None = None
         self._loop = asyncio.get_running_loop()
         self.is_fenced = False
+        self._sent_length = 0
+
+    def heartbeat(self, output_length_max: int) -> dict[str, Any]:
+        """Return an item of `heartbeats`, with the output if that has grown and fits."""
+        output = self.slot.output_so_far() if self._is_calling else ""
+        if not self._sent_length < len(output) <= output_length_max:
+            return self.identity
+        self._sent_length = len(output)
+        return self.identity | {"output": output}
 
     @property
     def heartbeat_due_s(self) -> float:

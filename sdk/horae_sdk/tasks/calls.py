@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import copy_context
 from datetime import datetime
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
-from horae_sdk.tasks.context import CURRENT_RUN, DoNotRetry, Run
+from horae_sdk.tasks.context import CURRENT_RUN, Retry, Run, is_final
 from horae_sdk.tasks.jobs import log
 from horae_sdk.tasks.status import NOT_STORED
 from horae_sdk.tasks.task import Task
@@ -20,13 +20,13 @@ from horae_sdk.tasks.task import Task
 Assignment = Mapping[str, Any]
 """An item of `runs` in the response to a poll."""
 Report = dict[str, Any]
-"""An item of `results` in a poll, without its run. The supervisor translates the outcomes STOPPED and MISMATCH."""
+"""An item of `results` in a poll, without its run. The supervisor translates the outcome STOPPED."""
 AroundRun = Callable[[], AbstractContextManager[object]]
 
 STOPPED = "stopped"
 """The function was asked to stop, so even a normal return may have left work undone."""
-MISMATCH = "mismatch"
-"""The stored arguments do not fit this release's function."""
+REJECTED = "rejected"
+"""The stored arguments do not fit this release's function, so the run waits for another worker."""
 DETAIL_LENGTH_MAX = 500
 RESULT_BYTES_MAX = 16 * 1024
 OUTPUT_BYTES_MAX = 60_000
@@ -46,6 +46,10 @@ class Output:
     def text(self) -> str:
         return self._data.decode(errors="replace")
 
+    def settled_text(self) -> str:
+        """Return the whole lines with which `text` will always start."""
+        return self._data[: self._data.rfind(b"\n", 0, OUTPUT_BYTES_MAX // 2) + 1].decode(errors="replace")
+
 
 class Call:
     """An attempt, in the process that runs its function. No exception of the function escapes."""
@@ -59,6 +63,10 @@ class Call:
             attempt=assignment["attempt"],
             due_at=datetime.fromisoformat(assignment["due_at"]),
             fence_token=assignment["fence_token"],
+            task=task.name,
+            key=task.key_of(assignment["job_name"]),
+            retries=assignment["retries"],
+            max_retries=assignment["max_retries"],
         )
         self._awaiting: asyncio.Task[Any] | None = None
         self._report: Report = {"outcome": "failed"}
@@ -89,7 +97,10 @@ class Call:
 
     def log_failure(self) -> None:
         """Log the function's exception, for the application's own log and its error tracker."""
-        if self._error is not None and not self._run.stop.is_set():
+        is_planned = isinstance(self._error, Retry) and self._run.retries < self._run.max_retries
+        if self._report["outcome"] == REJECTED:
+            log.warning("Run %s waits for a worker that accepts it: %s", self._run.run_id, self._error)
+        elif self._error is not None and not self._run.stop.is_set() and not is_planned:
             log.error("Task %s failed in run %s", self._task.name, self._run.run_id, exc_info=self._error)
             if sentry := sys.modules.get("sentry_sdk"):  # Since version 3, Sentry makes no event of a logged error.
                 sentry.capture_exception(self._error, tags={"horae.task": self._task.name})
@@ -105,7 +116,7 @@ class Call:
         try:
             arguments = self._task.parameters.decode(self._stored)
         except TypeError:
-            self._report["outcome"] = MISMATCH
+            self._report["outcome"] = REJECTED
             raise
         return self._task.function(**arguments)
 
@@ -134,7 +145,7 @@ class Call:
         try:
             yield
         except BaseException as error:  # SystemExit and CancelledError also end the attempt, not the worker.
-            self._report = _failure(error, MISMATCH if self._report["outcome"] == MISMATCH else "failed")
+            self._report = _failure(error, REJECTED if self._report["outcome"] == REJECTED else "failed")
             self._error = error
         if self._run.stop.is_set():
             self._report = {"outcome": STOPPED, "output": self._report.get("output", "")}
@@ -147,7 +158,9 @@ def _failure(error: BaseException, outcome: str) -> Report:
     trace = Output()
     trace.add("".join(traceback.format_exception(type(error), error, frames)).encode(errors="backslashreplace"))
     detail = _line("".join(traceback.format_exception_only(error)))
-    return {"outcome": outcome, "detail": detail, "output": trace.text(), "retry": not isinstance(error, DoNotRetry)}
+    report = {"outcome": outcome, "detail": detail, "output": trace.text(), "retry": not is_final(error)}
+    has_delay = isinstance(error, Retry) and error.after_s is not None
+    return report | ({"retry_after_s": cast(Retry, error).after_s} if has_delay else {})
 
 
 def _line(text: str) -> str:

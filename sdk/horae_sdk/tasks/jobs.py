@@ -20,17 +20,16 @@ from horae_sdk._proxies import is_loopback
 from horae_sdk._requests import DEFAULT_ADDRESS, parse_addresses
 from horae_sdk._sync.client import Client
 from horae_sdk.errors import BadArgument, Conflict, Invalid
-from horae_sdk.models import JobChangedResponse, JobRequest, TaskOptions
+from horae_sdk.models import JobRequest
 
 TIMEOUT_S = 3600.0
-OPTIONS = frozenset(TaskOptions.__annotations__)
 PRODUCTION = "production"
 
 log = logging.getLogger("horae_sdk.tasks")
 
 
 @contextmanager
-def _naming(name: str) -> Iterator[None]:
+def naming(name: str) -> Iterator[None]:
     """Put a job's name in a validation error, because the traceback of a sync does not show the declaration."""
     try:
         yield
@@ -65,9 +64,10 @@ class Jobs:
             raise BadArgument(f"The environment {self._environment!r} must be 1 to 23 characters from a-z 0-9 _ -.")
         self._name = name
         self.team = team
+        self.deadline_s = deadline_s
         self.scope: dict[str, Any] = {} if team is None else {"team": team}
-        self.schedules: dict[str, str | list[str]] = {}
-        """The declared schedules by task."""
+        self.schedules: dict[str, dict[str, Any]] = {}
+        """The `schedule` and the `args` of each task that has a schedule."""
         self.connect: Callable[..., Client] = partial(Client, addresses, token=token, tls=tls)
         self._client = self.connect(deadline_s=deadline_s)
 
@@ -88,29 +88,25 @@ class Jobs:
     def name(self, task: str, key: str | None = None) -> str:
         return f"{self.application}.{task.replace('.', ':')}" + ("" if key is None else f".{key}")
 
-    def target(self, task: str) -> dict[str, str]:
-        return {"type": "task", "application": self.application, "task": task}
+    def target(self, task: str, queue: str | None) -> dict[str, str]:
+        return {"type": "task", "application": self.application, "task": task} | ({"queue": queue} if queue else {})
 
     def spec(self, task: str, key: str | None, arguments: Mapping[str, Any], fields: Mapping[str, Any]) -> JobRequest:
         """Return the job of a one-off, or of a schedule if `key` is None."""
-        spec = {
+        spec: dict[str, Any] = {
             "timeout_s": TIMEOUT_S,
             **({} if key is None else {"after_completion": "delete"}),
+            "args": arguments,
             **fields,
             **self.scope,
             "name": self.name(task, key),
-            "args": arguments,
-            "target": self.target(task),
         }
+        spec["target"] = self.target(task, spec.pop("queue", None))
         return cast(JobRequest, spec)
 
     def check_options(self, client: Client, task: str, options: Mapping[str, Any]) -> None:
         """Raise Invalid if the cluster would reject the task's schedule, or else every one-off."""
-        when: dict[str, Any] = {"schedule": self.schedules[task]} if task in self.schedules else {"run_in": 0}
+        when: dict[str, Any] = self.schedules.get(task, {"run_in": 0})
         spec = self.spec(task, None if task in self.schedules else uuid.uuid4().hex, {}, {**options, **when})
-        with _naming(self.name(task)), suppress(Conflict):  # A team at its job limit can still deploy.
+        with naming(self.name(task)), suppress(Conflict):  # A team at its job limit can still deploy.
             client.validate_job(spec)
-
-    def put(self, spec: JobRequest) -> JobChangedResponse:
-        with _naming(spec["name"]):
-            return self.client.put_job(spec)

@@ -24,7 +24,7 @@ class Release:
         self._declarations = {
             "tasks": [{"name": task.name, **task.limit} for task in self._tasks],
             "schedules": [
-                jobs.spec(name, None, {}, {**tasks[name].options, "schedule": schedule})
+                jobs.spec(name, None, {}, tasks[name].options | schedule)
                 for name, schedule in sorted(jobs.schedules.items())
             ],
         }
@@ -33,9 +33,10 @@ class Release:
         self.name = hashlib.sha256(content).hexdigest()[:12]
         self.is_registered = False
         self.is_current = False
+        self._warnings: set[str] = set()
 
     def register(self, client: Client, *, force: bool = False) -> None:
-        """Store the declarations, unless a newer release is alive. Raises ClientError."""
+        """Store the declarations, except those that a newer live release has too. Raises ClientError."""
         if not self.is_registered:
             for task in self._tasks:
                 if task.options or task.name in self.jobs.schedules:
@@ -45,10 +46,13 @@ class Release:
         for name in response["saved"]:
             log.info("Saved the schedule %s", name)
         for name in response["deleted"]:
-            log.warning("Deleted the schedule %s, which the application no longer declares", name)
-        if response["is_current"]:
-            for warning in response["warnings"]:
+            log.warning("Deleted the schedule %s, which no worker declares any more", name)
+        for warning in response["warnings"]:
+            if warning not in self._warnings:
                 log.warning("%s", warning)
-        elif not self.is_registered:
-            log.warning("The newer release %s is running, so its schedules stay", response["current_release"])
+        self._warnings.update(response["warnings"])
+        if not response["is_current"] and not self.is_registered:
+            log.info(
+                "The newer release %s is running. It defines the tasks that both have", response["current_release"]
+            )
         self.is_registered, self.is_current = True, response["is_current"]

@@ -19,13 +19,16 @@ import msgspec
 from horae_sdk.errors import BadArgument, ClientError, Invalid, Refused, Unreachable
 from horae_sdk.models import PollRequest, PollResponse
 from horae_sdk.tasks.attempts import Attempt, Slot
-from horae_sdk.tasks.calls import MISMATCH, Report
+from horae_sdk.tasks.calls import Assignment, Report
 from horae_sdk.tasks.jobs import log
+from horae_sdk.tasks.options import QUEUE_NAME
+from horae_sdk.tasks.read_ahead import WAIT_S_MAX, ReadAhead
 from horae_sdk.tasks.release import Release
 from horae_sdk.tasks.threads import in_daemon_thread
 
 CONCURRENCY = 4
 CONCURRENCY_MAX = 1000
+QUEUES_MAX = 32
 GRACE_S = 27.0
 """Kubernetes and gunicorn kill a process 30 s after SIGTERM."""
 STOP_S, FLUSH_S = 1.0, 1.5
@@ -41,15 +44,22 @@ LINGER_S = 0.002
 """A poll waits this long for other short functions to end, because each poll costs a commit."""
 BATCH_RUNS_MAX = 100
 BATCH_BYTES_MAX = 150_000
+HEARTBEAT_OUTPUT_LENGTH_MAX = 60_000
 _SHUTDOWN = {"outcome": "interrupted", "detail": "The worker shut down."}
+_BESIDE_SUSPECT = {
+    "outcome": "rejected",
+    "detail": "The worker is running another task that was lost with its workers.",
+}
 
 
-def check_limits(concurrency: int, grace_s: float) -> None:
+def check_limits(concurrency: int, grace_s: float, queues: Sequence[str]) -> None:
     """Raise BadArgument unless a worker can run with these settings."""
     if not 1 <= concurrency <= CONCURRENCY_MAX:
         raise BadArgument(f"The concurrency must be from 1 to {CONCURRENCY_MAX}.")
     if not 0 <= grace_s < math.inf:
         raise BadArgument("The grace period must be 0 or more seconds.")
+    if isinstance(queues, str) or len(queues) > QUEUES_MAX or not all(map(QUEUE_NAME.fullmatch, queues)):
+        raise BadArgument(f"A worker takes a list of up to {QUEUES_MAX} queues, with names of A-Z a-z 0-9 _ . -.")
 
 
 def is_temporary(error: ClientError) -> bool:
@@ -59,22 +69,34 @@ def is_temporary(error: ClientError) -> bool:
     return isinstance(error, Refused) and (error.status == 429 or error.status >= 500)
 
 
+def _heartbeats(attempts: Iterable[Attempt]) -> list[dict[str, Any]]:
+    """Output that does not fit into this request goes with a later one."""
+    beats, length_left = [], HEARTBEAT_OUTPUT_LENGTH_MAX
+    for attempt in attempts:
+        beats.append(attempt.heartbeat(length_left))
+        length_left -= len(beats[-1].get("output", ""))
+    return beats
+
+
 class Supervisor:
     """A worker, apart from where its functions run. No function runs on its event loop."""
 
-    def __init__(self, release: Release, tasks: Iterable[str], slots: Sequence[Slot], grace_s: float) -> None:
+    def __init__(
+        self, release: Release, tasks: Iterable[str], slots: Sequence[Slot], grace_s: float, queues: Sequence[str]
+    ) -> None:
         host = re.sub(r"[^A-Za-z0-9_.-]", "-", socket.gethostname())[:44]
         self.name = f"{host}-{os.getpid()}-{secrets.token_hex(3)}"
         self._release = release
         self._application = release.jobs.application
         self._client = release.jobs.connect(timeout_s=REQUEST_TIMEOUT_S, retry_s=RETRY_S_MAX)
         self._tasks = set(tasks)
-        self._outdated: set[str] = set()
-        """The tasks left to a newer release, because it passes arguments that this one does not take."""
+        self._queues = {"queues": list(queues)} if queues else {}
         self._slots = slots
         self._grace_s = grace_s
         self._idle: list[Slot] = []
         self._attempts: set[Attempt] = set()
+        self._ahead = ReadAhead()
+        self._suspect: Attempt | None = None
         self._reports: deque[Report] = deque()
         self._unreported = 0
         """The runs that were taken and whose results are not committed yet."""
@@ -120,19 +142,18 @@ class Supervisor:
         log.info("Worker %s of %s runs %s", self.name, self._application, ", ".join(sorted(self._tasks)))
         self._spawn(self._pull())
         self._spawn(self._keep_leases())
+        self._spawn(self._return_stuck_runs())
         while not await self._until(lambda: self._stops, REGISTER_EVERY_S):
-            if not self._release.is_current:  # After a rollback, it becomes current once the newer workers are gone.
+            if not self._release.is_current:  # Its schedules would be deleted, or those of a removed task would stay.
                 try:
                     await in_daemon_thread(partial(self._release.register, self._client))
                 except ClientError as error:
                     await self._back_off(error, 0)
-            if self._release.is_current:
-                self._outdated.clear()
-                self._notify()
 
     async def _drain(self) -> None:
         log.info("Shutting down. Running tasks (%d) have %g s to finish", len(self._attempts), self._grace_s)
         end_s = time.monotonic() + self._grace_s
+        self._start_waiting()
         if self._is_waiting:
             self._spawn(self._send_once(sequence=next(self._sequences)))  # A newer poll ends the open one.
             await self._until(lambda: not self._is_waiting, FLUSH_S)
@@ -156,18 +177,49 @@ class Supervisor:
         while not self._stops:
             if await slot.prepare():
                 self._idle.append(slot)
-                self._notify()
+                self._start_waiting()
                 return
             await asyncio.sleep(RESTART_S)
 
+    def _start_waiting(self) -> None:
+        """Give the idle slots to the runs that were taken. A stopping worker returns the rest."""
+        waiting = self._ahead.waiting
+        while waiting and self._idle:
+            run, leased_s = waiting.popleft()
+            self._attempts.add(attempt := Attempt(run, self._idle.pop(), leased_s))
+            self._spawn(self._work(attempt))
+        while waiting and self._stops:
+            self._return(waiting.popleft()[0])
+        self._notify()
+
+    async def _return_stuck_runs(self) -> None:
+        while True:
+            await self._until(lambda: self._ahead.waiting)
+            await asyncio.sleep(WAIT_S_MAX / 2)
+            for run in self._ahead.take_stuck():
+                self._return(run)
+
+    def _return(self, run: Assignment) -> None:
+        self._reports.append({"run_id": run["run_id"], "fence_token": run["fence_token"], "outcome": "returned"})
+        self._notify()
+
     async def _work(self, attempt: Attempt) -> None:
-        report = await attempt.run()
-        if report["outcome"] == MISMATCH:
-            report["outcome"] = "failed" if self._release.is_current else "interrupted"
-            if not self._release.is_current:
-                self._outdated.add(attempt.assignment["task"])
-        self._finish(attempt, report)
+        is_suspect, started_s = attempt.assignment["is_suspect"], time.monotonic()
+        self._finish(attempt, await (self._run_suspect(attempt) if is_suspect else attempt.run()))
+        self._ahead.note_end(attempt.assignment["task"], time.monotonic() - started_s)
         await self._offer(attempt.slot)
+
+    async def _run_suspect(self, attempt: Attempt) -> Report:
+        """Run one suspect at a time. Runs that were lost together then part, and only the guilty one dies."""
+        if self._suspect is not None:
+            return _BESIDE_SUSPECT
+        self._suspect = attempt
+        try:
+            await asyncio.sleep(0)  # The other suspects of its poll are handed back before this one can crash.
+            await self._until(lambda: self._unreported == len(self._attempts) + len(self._ahead.waiting))
+            return await attempt.run()
+        finally:
+            self._suspect = None
 
     def _finish(self, attempt: Attempt, report: Report) -> None:
         if attempt in self._attempts:
@@ -178,7 +230,7 @@ class Supervisor:
     # Requests. One loop takes runs, and another renews leases, so that an open poll delays no heartbeat.
 
     def _capacity(self) -> int:
-        return 0 if self._stops or self._outdated == self._tasks else min(len(self._idle), BATCH_RUNS_MAX)
+        return 0 if self._stops else min(len(self._idle), BATCH_RUNS_MAX)
 
     async def _pull(self) -> None:
         while True:
@@ -188,17 +240,16 @@ class Supervisor:
             if not capacity and not results:
                 continue
             wait_s = 0 if results else WAIT_S
-            poll = partial(self._send, results, capacity=capacity, sequence=next(self._sequences), wait_s=wait_s)
+            wanted = {"capacity": capacity} | (self._ahead.poll_fields() if results else {})
+            poll = partial(self._send, results, **wanted, sequence=next(self._sequences), wait_s=wait_s)
             self._is_waiting = not results
             response, leased_s = await poll()
             while any(time.monotonic() - leased_s > run["lease_s"] / 2 for run in response["runs"]):
                 response, leased_s = await poll()  # The response was slow. A repeat renews the leases.
             self._is_waiting = False
             self._unreported += len(response["runs"]) - len(results)
-            for run in response["runs"]:
-                self._attempts.add(attempt := Attempt(run, self._idle.pop(), leased_s))
-                self._spawn(self._work(attempt))
-            self._notify()
+            self._ahead.waiting.extend((run, leased_s) for run in response["runs"])
+            self._start_waiting()
 
     def _heartbeat_due_s(self) -> float:
         return min((one.heartbeat_due_s for one in self._attempts if not one.is_fenced), default=math.inf)
@@ -211,7 +262,7 @@ class Supervisor:
                 await self._until(lambda: self._is_waiting and self._reports, min(wait_s, RETRY_S_MAX))
                 continue
             held = [one for one in self._attempts if not one.is_fenced] if wait_s <= 0 else []
-            response, leased_s = await self._send(results, heartbeats=[one.identity for one in held])
+            response, leased_s = await self._send(results, heartbeats=_heartbeats(held))
             self._unreported -= len(results)
             fenced = {(one["run_id"], one["fence_token"]) for one in response["fenced"]}
             for attempt in held:
@@ -239,8 +290,10 @@ class Supervisor:
                 response = await self._request(results=results, **fields)
             except ClientError as error:
                 if isinstance(error, Invalid):  # For example, a proxy limits the size. The outcomes must still arrive.
-                    kept = ("run_id", "fence_token", "outcome", "retry")
+                    kept = ("run_id", "fence_token", "outcome", "retry", "retry_after_s")
                     results = [{name: one[name] for name in kept if name in one} for one in results]
+                    beats = fields.get("heartbeats", ())
+                    fields["heartbeats"] = [{name: one[name] for name in kept if name in one} for one in beats]
                 await self._back_off(error, retry_s)
                 retry_s = min(2 * retry_s, RETRY_S_MAX)
                 continue
@@ -252,9 +305,14 @@ class Supervisor:
             await self._request(**fields)
 
     async def _request(self, **fields: Any) -> PollResponse:
-        body = self._release.jobs.scope | fields | ({"capacity": 0, "wait_s": 0} if self._stops else {})
+        body = (
+            self._release.jobs.scope
+            | self._queues
+            | fields
+            | ({"capacity": 0, "ahead": 0, "wait_s": 0} if self._stops else {})
+        )
         body |= {"worker": self.name, "release": self._release.name, "concurrency": len(self._slots)}
-        body["tasks"] = sorted(self._tasks - self._outdated or self._tasks)
+        body["tasks"] = sorted(self._tasks)
         return await in_daemon_thread(partial(self._client.poll_tasks, self._application, cast(PollRequest, body)))
 
     async def _back_off(self, error: ClientError, delay_s: float) -> None:

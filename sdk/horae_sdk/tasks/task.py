@@ -1,33 +1,29 @@
 """A function that Horae can run, and its pending one-offs."""
 
-import asyncio
 import inspect
-import time
-from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
-from difflib import get_close_matches
 from functools import partial, update_wrapper
-from typing import Any, Unpack, cast
-from uuid import UUID
+from typing import Any, Unpack
+from uuid import UUID, uuid7
 
-from horae_sdk.errors import Conflict, NotFound
-from horae_sdk.models import JobRequestPatch, TaskOptions
+import msgspec
+
+from horae_sdk.errors import NotFound
+from horae_sdk.models import TaskOptions
 from horae_sdk.tasks.arguments import Parameters
-from horae_sdk.tasks.jobs import OPTIONS, Jobs
+from horae_sdk.tasks.jobs import Jobs
+from horae_sdk.tasks.options import check_options
+from horae_sdk.tasks.sender import Sender, in_request_thread
 from horae_sdk.tasks.status import Status, read_output, status_of
+from horae_sdk.tasks.times import When, time_fields
+from horae_sdk.tasks.writes import Write
 
 Key = str | int | UUID
-When = datetime | timedelta | str
-"""A time with a time zone, or a delay such as `timedelta(days=3)` or "3d"."""
-Defer = Callable[[Callable[[], bool]], bool]
-"""A hook that is offered each write, and returns True if it will make the write later, such as after a commit."""
 
 NAME_LENGTH_MAX = 200
-REQUEST_THREADS_MAX = 16
-_REQUESTS = ThreadPoolExecutor(REQUEST_THREADS_MAX, thread_name_prefix="horae-request")
-"""Serves the async methods. Unlike an AsyncClient, it also suits the short-lived event loops of Django under WSGI."""
+NOW = timedelta(0)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,16 +39,13 @@ class Task[**P, R]:
     """A function declared with `Tasks.task` or `Tasks.cron`. Calling it calls the function directly.
 
     A key is the caller's own name for a one-off, such as an order number. Each task has its own keys. The methods raise
-    ClientError if the cluster rejects a request or cannot be reached. A write returns None if it was deferred.
+    ClientError if the cluster rejects a request or cannot be reached. A write returns None if Django sends it later.
     """
 
     def __init__(
-        self, function: Callable[P, R], name: str, options: Mapping[str, Any], jobs: Jobs, defer: Defer
+        self, function: Callable[P, R], name: str, options: Mapping[str, Any], jobs: Jobs, sender: Sender
     ) -> None:
-        if unknown := sorted(options.keys() - OPTIONS):
-            similar = get_close_matches(unknown[0], OPTIONS, n=1, cutoff=0.7)
-            remedy = f"Did you mean {similar[0]}?" if similar else f"Use one of {', '.join(sorted(OPTIONS))}."
-            raise TypeError(f"{name}: {unknown[0]} is not an option. {remedy}")
+        check_options(name, options)
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"{name}: a generator cannot be a task. Remove its yield.")
         update_wrapper(self, function, updated=())
@@ -61,7 +54,7 @@ class Task[**P, R]:
         self.options = dict(options)
         limit = self.options.pop("max_concurrent", None)
         self.limit = {} if limit is None else {"max_concurrent": limit}
-        self._defer = defer
+        self._sender = sender
         self.parameters = Parameters(name, function)
         self.jobs = jobs
 
@@ -69,29 +62,33 @@ class Task[**P, R]:
         return self.function(*args, **kwargs)
 
     def using(self, **options: Unpack[TaskOptions]) -> Task[P, R]:
-        """Return a copy that schedules its one-offs with other options, such as `priority`."""
+        """Return a copy that schedules its one-offs with other options, such as `priority` or `queue`."""
         if "max_concurrent" in options:
             raise TypeError(f"{self.name}: max_concurrent applies to the whole task. Set it in the decorator.")
-        return Task(self.function, self.name, {**self.options, **options}, self.jobs, self._defer)
+        return Task(self.function, self.name, {**self.options, **options}, self.jobs, self._sender)
+
+    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> str:
+        """Run the function once with these arguments, as soon as a worker is free. Return the call's new key."""
+        write = self._create(self.parameters.bind(*args, **kwargs))
+        self._sender.submit([write])
+        return write.key
+
+    def enqueue_many(self, calls: Iterable[Mapping[str, Any]]) -> list[str]:
+        """Call `enqueue` with each mapping of keyword arguments, in a few requests. Return the keys.
+
+        All arguments are checked first. After a ClientError, some of the calls may have been stored.
+        """
+        writes = [self._create(self.parameters.bind(**kwargs)) for kwargs in calls]
+        self._sender.submit(writes)
+        return [write.key for write in writes]
 
     def schedule(self, key: Key, when: When, /, *args: P.args, **kwargs: P.kwargs) -> bool | None:
         """Run the function once with these arguments, replacing any one-off with this key. A past time means now.
 
-        Return False if the one-off to replace has already started, so that both run. Raises TypeError if the arguments
-        do not fit the function's signature.
+        Return False if the one-off to replace has already started. The new one then waits for it. A key runs only once
+        for each `datetime`. Raises TypeError if the arguments do not fit the function's signature.
         """
-        return self._write(self.prepare(key, when, *args, **kwargs))
-
-    def prepare(self, key: Key, when: When, /, *args: P.args, **kwargs: P.kwargs) -> Callable[[], bool]:
-        """Check and copy the arguments of `schedule` now, and return a function that sends the request."""
-        arguments = self.parameters.encode(self.parameters.bind(*args, **kwargs))
-        text, _ = self._key(key), _time(when)
-
-        def send() -> bool:
-            spec = self.jobs.spec(self.name, text, arguments, self.options | _time(when))  # It may have passed by now.
-            return not self.jobs.put(spec).get("already_started")
-
-        return send
+        return self._sender.submit([self._put(self._key(key), when, self.parameters.bind(*args, **kwargs))])
 
     def get(self, key: Key) -> Scheduled | None:
         """Return the one-off with this key, or None if there is none, or it is running or finished."""
@@ -111,57 +108,51 @@ class Task[**P, R]:
 
         The move is atomic: after False, nothing has changed.
         """
-        _time(when)
-        return self._write(partial(self._move, self._key(key), when))
+        return self._sender.submit([Write("move", self.name, self._key(key), time_fields(when))])
 
     def cancel(self, key: Key) -> bool | None:
         """Delete a one-off, and return whether that prevented a run. A started attempt finishes, but is not retried."""
-        return self._write(partial(self._delete, self._key(key)))
+        return self._sender.submit([Write("delete", self.name, self._key(key))])
+
+    async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> str:
+        """Call `enqueue` without blocking the event loop."""
+        return await self._sender.in_thread(partial(self.enqueue, *args, **kwargs))
+
+    async def aenqueue_many(self, calls: Iterable[Mapping[str, Any]]) -> list[str]:
+        """Call `enqueue_many` without blocking the event loop."""
+        return await self._sender.in_thread(partial(self.enqueue_many, calls))
 
     async def aschedule(self, key: Key, when: When, /, *args: P.args, **kwargs: P.kwargs) -> bool | None:
         """Call `schedule` without blocking the event loop."""
-        return await _in_thread(partial(self.schedule, key, when, *args, **kwargs))
+        return await self._sender.in_thread(partial(self.schedule, key, when, *args, **kwargs))
 
     async def astatus(self, key: Key, *, with_output: bool = True) -> Status | None:
         """Call `status` without blocking the event loop."""
-        return await _in_thread(partial(self.status, key, with_output=with_output))
+        return await in_request_thread(partial(self.status, key, with_output=with_output))
 
     async def aget(self, key: Key) -> Scheduled | None:
         """Call `get` without blocking the event loop."""
-        return await _in_thread(partial(self.get, key))
+        return await in_request_thread(partial(self.get, key))
 
     async def areschedule(self, key: Key, when: When) -> bool | None:
         """Call `reschedule` without blocking the event loop."""
-        return await _in_thread(partial(self.reschedule, key, when))
+        return await self._sender.in_thread(partial(self.reschedule, key, when))
 
     async def acancel(self, key: Key) -> bool | None:
         """Call `cancel` without blocking the event loop."""
-        return await _in_thread(partial(self.cancel, key))
+        return await self._sender.in_thread(partial(self.cancel, key))
 
-    def _write(self, send: Callable[[], bool]) -> bool | None:
-        return None if self._defer(send) else send()
+    def key_of(self, job_name: str) -> str | None:
+        """Return the key of the one-off with this name, or None for any other job."""
+        prefix = self.jobs.name(self.name, "")
+        return job_name.removeprefix(prefix) if job_name.startswith(prefix) else None
 
-    def _move(self, key: str, when: When) -> bool:
-        if (found := self._pending(key)) is None:
-            return False
-        patch = cast(JobRequestPatch, {"run_at": None, **_time(when)})
-        try:
-            self.jobs.client.patch_job(found.job["job_id"], patch)
-        except NotFound:
-            return False
-        except Conflict as error:
-            if any(field["path"] == "run_at" for field in error.problem.get("errors", ())):
-                return False  # It has started since the read.
-            raise
-        return True
+    def _create(self, arguments: Mapping[str, object]) -> Write:
+        return msgspec.structs.replace(self._put(_new_key(), NOW, arguments), kind="create")
 
-    def _delete(self, key: str) -> bool:
-        try:
-            job = self.jobs.client.get_job(self.jobs.name(self.name, key), self.jobs.team)
-            deleted = self.jobs.client.delete_job_by_id(job["job_id"])
-        except NotFound:
-            return False
-        return bool(deleted.get("dropped_runs")) or datetime.fromisoformat(str(job["run_at"])).timestamp() > time.time()
+    def _put(self, key: str, when: When, arguments: Mapping[str, object]) -> Write:
+        spec = self.jobs.spec(self.name, key, self.parameters.encode(arguments), self.options | time_fields(when))
+        return Write("put", self.name, key, dict(spec))
 
     def _find(self, key: str) -> Status | None:
         try:
@@ -185,17 +176,6 @@ class Task[**P, R]:
         return text
 
 
-def _time(when: When) -> dict[str, Any]:
-    if isinstance(when, datetime):
-        if when.utcoffset() is None:
-            raise ValueError("The time has no time zone. Pass a datetime with tzinfo, or a delay.")
-        return {"run_at": when} if when.timestamp() > time.time() else {"run_in": 0}
-    if isinstance(when, timedelta):
-        return {"run_in": max(when.total_seconds(), 0)}
-    if isinstance(when, str):
-        return {"run_in": when}
-    raise TypeError(f'The time must be a datetime, a timedelta or a delay such as "3d", not {type(when).__name__}.')
-
-
-async def _in_thread[R](call: Callable[[], R]) -> R:
-    return await asyncio.get_running_loop().run_in_executor(_REQUESTS, call)
+def _new_key() -> str:
+    """Return a key that sorts by time, so that the calls of a batch lie side by side in the index of names."""
+    return uuid7().hex

@@ -49,6 +49,9 @@ class ThreadSlot:
         call.log_failure()
         return report
 
+    def output_so_far(self) -> str:
+        return ""
+
     def interrupt(self) -> None:
         self._call.stop()
 

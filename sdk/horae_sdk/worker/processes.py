@@ -81,6 +81,9 @@ class ProcessSlot:
             await self._end(0)
         return report | ({"output": text} if (text := output.text()) else {})
 
+    def output_so_far(self) -> str:
+        return self._output.settled_text()
+
     def interrupt(self) -> None:
         self._is_interrupted = True
         if self._process is not None:

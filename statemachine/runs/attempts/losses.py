@@ -36,6 +36,7 @@ class LossCause(StrEnum):
     STALE_CONNECTION = "stale_connection"
     WORKER_SHUTDOWN = "worker_shutdown"
     WORKER_LOST = "worker_lost"
+    WORKER_BUSY = "worker_busy"
 
 
 _EXPLANATIONS = {
@@ -48,7 +49,7 @@ _EXPLANATIONS = {
     LossCause.JOB_MISSING: "took over the attempt, but its Kubernetes Job was never created or has been deleted",
     LossCause.STALE_CONNECTION: "reused a connection that the target closed without a response",
 }
-_PLANNED = (LossCause.NODE_SHUTDOWN, LossCause.NODE_DRAINED, LossCause.WORKER_SHUTDOWN)
+_PLANNED = (LossCause.NODE_SHUTDOWN, LossCause.NODE_DRAINED, LossCause.WORKER_SHUTDOWN, LossCause.WORKER_BUSY)
 """Causes that do not count towards LOSSES_MAX."""
 
 

@@ -21,9 +21,9 @@ def definition_of(ctx: ApplyContext, run: Run) -> Job | None:
     return definition_at(ctx, run.job_id, run.job_version) or ctx.job(run.job_id)
 
 
-def is_rate_limited(run: Run, ending: Ending) -> bool:
+def is_declined(run: Run, ending: Ending) -> bool:
     """Return whether the target has asked to be called later, and the run may be executed again."""
-    return ending.answer == "rate_limit" and run.delivery == "at_least_once"
+    return ending.answer == "rejected" or (ending.answer == "rate_limit" and run.delivery == "at_least_once")
 
 
 def takes_outage_retry(job: Job, run: Run, ending: Ending) -> bool:

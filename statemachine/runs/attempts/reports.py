@@ -54,7 +54,7 @@ from statemachine.protocol.commands import (
     Withdraw,
 )
 from statemachine.runs.attempts.losses import LossCause, lose_attempt, record_loss
-from statemachine.runs.attempts.refusals import definition_of, is_rate_limited, takes_outage_retry, wait_after_answer
+from statemachine.runs.attempts.refusals import definition_of, is_declined, takes_outage_retry, wait_after_answer
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped, ended_before_stop, stop_detached
 from statemachine.runs.deadlines import is_past_run_timeout, missed_start_deadline_at
 from statemachine.runs.finished_queue import record_refused_start
@@ -71,7 +71,6 @@ from statemachine.store.tasks import is_task_run
 
 OK = PlainReply()
 _NOT_REPORTED = (AttemptOutcome.LOST, AttemptOutcome.UNREACHABLE)
-_TIMED_OUT, _SUCCEED = AttemptOutcome.TIMED_OUT, Transition.SUCCEED  # see lifecycle.py
 _IN_PROGRESS = frozenset({RunState.CLAIMED, RunState.RUNNING})
 COMPLETIONS = (AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED)
 
@@ -121,7 +120,7 @@ def finish(
     """Record an attempt's result, then end the run or let it be tried again. See `end_attempt` for `has_result`."""
     if command.outcome in _NOT_REPORTED:
         return PlainReply(code="malformed", detail=f"a node cannot report the outcome {command.outcome}")
-    run = held_run(ctx, command, _SUCCEED)
+    run = held_run(ctx, command, Transition.SUCCEED)
     if isinstance(run, Reply):
         return run
     attempt = attempt_of(ctx, run, command)
@@ -194,7 +193,7 @@ def current_job(ctx: ApplyContext, run: Run) -> Job | None:
 
 def _score_target(ctx: ApplyContext, run: Run, outcome: AttemptOutcome, took_ms: int) -> None:
     """Update the target's slowness score from the attempt's duration."""
-    has_timed_out = outcome is _TIMED_OUT
+    has_timed_out = outcome is AttemptOutcome.TIMED_OUT
     if not (has_timed_out or took_ms >= LONG_ATTEMPT_MS or ctx.targets.has_any()):
         return
     job = current_job(ctx, run)
@@ -216,7 +215,7 @@ def end_attempt(ctx: ApplyContext, run: Run, ending: Ending, *, has_result: bool
     retry_at_ms = ending.retry_at_ms
     is_refused = False
     if ending.answer is not None and (job := definition_of(ctx, run)) is not None:
-        has_result = not is_rate_limited(run, ending)
+        has_result = not is_declined(run, ending)
         is_refused = not has_result or takes_outage_retry(job, run, ending)
         if is_refused and run.stop is None:
             wait_after_answer(ctx, job, run, ending)
@@ -231,7 +230,7 @@ def end_attempt(ctx: ApplyContext, run: Run, ending: Ending, *, has_result: bool
     elif run.stop is not None and (is_refused or not has_result):
         end_stopped(ctx, run, **fields | {"finished_ms": ctx.now_ms})
     elif attempt.outcome is AttemptOutcome.SUCCEEDED:
-        change(ctx, run, _SUCCEED, stop=None, **fields)
+        change(ctx, run, Transition.SUCCEED, stop=None, **fields)
     elif attempt.outcome is AttemptOutcome.CANCELLED:
         change(ctx, run, Transition.CANCEL, reason=attempt.outcome.value, **fields)
     elif ending.no_retry_reason is not None:
@@ -398,7 +397,7 @@ def complete(ctx: ApplyContext, command: Complete) -> Reply:
     return record_completion(ctx, command)
 
 
-def record_completion(ctx: ApplyContext, command: Complete) -> Reply:
+def record_completion(ctx: ApplyContext, command: Complete, answer: Answer | None = None) -> Reply:
     """Like `complete`, also for the outcomes that only a task's worker reports: `timed_out` and `lost`."""
     before = ctx.run(command.run_id)
     if before is not None and is_repeated_completion(before, command):
@@ -419,7 +418,9 @@ def record_completion(ctx: ApplyContext, command: Complete) -> Reply:
         _record_ending(ctx, run, Ending(attempt=attempt))
     else:
         reported = Ending(attempt=attempt, retry_at_ms=retry_at_ms(ctx, command), no_retry_reason=no_retry_reason)
-        end_attempt(ctx, run, reported, log_bytes=log_bytes)
+        if run.pull is not None and ctx.destinations.has_any and answer is None:
+            _note_answer(ctx, run, is_success=command.outcome is AttemptOutcome.SUCCEEDED)
+        end_attempt(ctx, run, replace(reported, answer=answer), log_bytes=log_bytes)
     return OK
 
 

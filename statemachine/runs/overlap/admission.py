@@ -39,7 +39,7 @@ from statemachine.runs.scopes import (
     parked_ids,
     read_blockers,
 )
-from statemachine.runs.supersede import has_moved, is_superseded, supersede
+from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.runs.ticks.misfires import can_catch_up, is_missed, is_skipped_by_resume, may_misfire, misfire_reason
 from statemachine.runs.ticks.overdue import clear_overdue_ticks, give_way, is_overdue
 from statemachine.runs.ticks.rows import pinned_node
@@ -170,7 +170,7 @@ def _admit(ctx: ApplyContext, job: Job, run: Run) -> None:
             change(ctx, run, Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
             return
         mark_active_runs(ctx, job, due_only=True)
-    verdict, blockers = _decide(ctx, job, run, due)
+    verdict, blockers = _decide(ctx, run, due)
     if verdict is Verdict.START:
         change(ctx, activate(ctx, run), Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
         return
@@ -186,15 +186,13 @@ def _admit(ctx: ApplyContext, job: Job, run: Run) -> None:
     note_blocked(ctx, job, run, blockers.first_active_id)
 
 
-def _decide(ctx: ApplyContext, job: Job, run: Run, due: DueRun) -> tuple[Verdict, Blockers]:
+def _decide(ctx: ApplyContext, run: Run, due: DueRun) -> tuple[Verdict, Blockers]:
     """Return the verdict on a due run, and the runs that it rests on."""
     scope = overlap_scope(run)
     blockers = read_blockers(ctx, scope)
     early_keys = _take_back_early_releases(ctx, run, blockers)
     for key in early_keys:
         blockers = blockers.without(key)
-    if due.policy == "skip" and _is_behind_moved_run(ctx, job, run, blockers):
-        due = due._replace(policy="queue_all")
     verdict = decide(due, blockers.counts)
     if verdict is Verdict.START and early_keys:
         # A node may hold an early run. It blocks this one until the node has withdrawn it.
@@ -211,13 +209,6 @@ def _take_back_early_releases(ctx: ApplyContext, run: Run, blockers: Blockers) -
 
     tick_keys = (key for key in reversed(blockers.active_keys) if key.count(b"-") == 1)
     return list(takewhile(is_taken_back, tick_keys))
-
-
-def _is_behind_moved_run(ctx: ApplyContext, job: Job, run: Run, blockers: Blockers) -> bool:
-    """Return whether a one-off job's run is blocked by that of its old time, which will not be retried if it fails."""
-    if job.run_at_ms != run.due_ms or blockers.first_active_id is None:
-        return False
-    return has_moved(ctx, job, ctx.listed_run(blockers.first_active_id))
 
 
 def _skip_for(ctx: ApplyContext, run: Run, other_id: str | None) -> None:

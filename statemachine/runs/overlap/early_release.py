@@ -47,7 +47,8 @@ def release_next_tick(ctx: ApplyContext, job_id: str) -> None:
 
 
 def _is_eligible(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    if run.catch_up or job.all_nodes or has_long_jitter(ctx, run.due_ms, run.release_ms):
+    is_successor = run.inherited_ms is not None or run.overlap_policy is not None
+    if run.catch_up or is_successor or job.all_nodes or has_long_jitter(ctx, run.due_ms, run.release_ms):
         return False
     return not ctx.transaction.has_prefix(parked_prefix(job.job_id), db=ctx.tables.active_by_job)
 

@@ -9,8 +9,9 @@ from operator import attrgetter
 
 import msgspec
 
+from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import JITTER_AHEAD_MAX_MS
-from statemachine.model.records import Job, Run, RunKind, RunState, has_concurrency_limit
+from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState, has_concurrency_limit
 from statemachine.model.transitions import Transition
 from statemachine.protocol.codec import decode_job
 from statemachine.runs.deadlines import start_by_ms
@@ -19,7 +20,6 @@ from statemachine.runs.lifecycle import attempt_policy, change, deactivate
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import SEPARATOR, archive_key
 
-_TICK, _QUEUED = RunKind.SCHEDULED, RunState.QUEUED  # see lifecycle.py
 _KEPT_ON_REARM = (
     "token",
     "attempt",
@@ -37,18 +37,19 @@ def scheduled_run(
     ctx: ApplyContext, job: Job, run_id: str, due_ms: int, release_ms: int, *, catch_up: bool = False
 ) -> Run:
     """Return a new run for a tick."""
-    must_wait = catch_up or _needs_release(ctx, job, due_ms, release_ms)
+    is_successor = due_ms == job.run_at_ms and (job.inherited_ms is not None or has_earlier_run(ctx, job))
+    must_wait = catch_up or is_successor or _needs_release(ctx, job, due_ms, release_ms)
     policy = attempt_policy(job)
     run = Run(  # Python passes at most 15 keywords without building a dict, which takes three times as long.
         run_id=run_id,
         job_id=job.job_id,
         job_version=job.version,
         team=job.team,
-        kind=_TICK,
+        kind=RunKind.SCHEDULED,
         due_ms=due_ms,
         release_ms=release_ms,
         priority=job.priority,
-        state=RunState.SCHEDULED if must_wait else _QUEUED,
+        state=RunState.SCHEDULED if must_wait else RunState.QUEUED,
         attempts_max=policy["attempts_max"],
         delivery=policy["delivery"],
         commit_start=policy["commit_start"],
@@ -58,10 +59,28 @@ def scheduled_run(
     )
     if release_ms != due_ms:
         run = msgspec.structs.replace(run, jitter_until_ms=release_ms)
+    if is_successor:
+        run = _as_successor(ctx, job, run)
     if job.start_deadline_s is not None:
         counted_from_ms = applies_from_ms(ctx, job, release_ms, "start_deadline_s")
         run = msgspec.structs.replace(run, start_by_ms=start_by_ms(job, counted_from_ms))
     return msgspec.structs.replace(run, catch_up=True) if catch_up else run
+
+
+def has_earlier_run(ctx: ApplyContext, job: Job) -> bool:
+    """Return whether the run that was held when the one-off moved is still unfinished."""
+    earlier = None if job.earlier_run_id is None else ctx.run(job.earlier_run_id)
+    return earlier is not None and earlier.state not in FINAL_STATES
+
+
+def _as_successor(ctx: ApplyContext, job: Job, run: Run) -> Run:
+    """Return the run of a moved one-off with its place in line, and behind the run that was executing.
+
+    It waits on a timer, or a place in the past would let it start before its time.
+    """
+    must_queue = job.overlap_policy in ("allow", "skip") and has_earlier_run(ctx, job)
+    policy: OverlapPolicy | None = "queue_all" if must_queue else None
+    return msgspec.structs.replace(run, inherited_ms=job.inherited_ms, overlap_policy=policy)
 
 
 def _needs_release(ctx: ApplyContext, job: Job, due_ms: int, release_ms: int) -> bool:

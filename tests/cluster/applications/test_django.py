@@ -1,5 +1,6 @@
 """The Django app and examples/django, with a real node and real workers."""
 
+import asyncio
 import json
 import os
 import subprocess
@@ -11,15 +12,15 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-import django
+import django.apps
 import httpx
 import pytest
 from django.core.management import CommandError, call_command
+from django.core.management.base import SystemCheckError
 from django.db import connections
 from django.db.transaction import atomic
 
-from horae_sdk import Unreachable
-from horae_sdk.tasks import DoNotRetry
+from horae_sdk import Invalid
 from tests.support.applications import Nodes, copy_example, eventually, running_nodes
 from tests.support.ports import free_port
 
@@ -36,12 +37,18 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
 def app(nodes: Nodes, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     """The project's module of tasks, with a worker that has one child process."""
     own = {"DJANGO_SETTINGS_MODULE": f"{PROJECT}.settings", "PROJECT_FOLDER": str(tmp_path_factory.mktemp("project"))}
-    nodes.start_worker("project", [sys.executable, "-m", "django", "horae_worker", "--concurrency=1"], **own)
     with pytest.MonkeyPatch.context() as patch:
         for name, value in (nodes.environment | own).items():
             patch.setenv(name, value)
         django.setup()
+    with pytest.raises(SystemCheckError, match=r"horae\.W001"):
+        call_command("check", fail_level="WARNING")
+    call_command("migrate", verbosity=0)
+    call_command("check", fail_level="WARNING")
+    worker = [sys.executable, "-m", "django", "horae_worker", "--concurrency=1", "--queue=default"]
+    nodes.start_worker("project", worker, **own)
     module = import_module(f"{PROJECT}.tasks")
+    module.ENVIRONMENT = nodes.environment | own
     yield module
     module.tasks.close()
     connections.close_all()
@@ -90,6 +97,45 @@ def test_only_a_clean_persistent_connection_is_reused(app: Any, name: str) -> No
     assert [run(1, False), run(2, True), run(3, False)] == [[], ["persistent"], []]
 
 
+def test_the_migration_matches_the_model(app: Any) -> None:
+    call_command("makemigrations", "horae", check=True, dry_run=True)
+
+
+def test_a_queue_name_selects_the_workers(app: Any) -> None:
+    elsewhere = app.echo.using(queue_name="mail").enqueue()
+    assert finished(app.echo.enqueue()).status == "SUCCESSFUL"
+    assert app.echo.get_result(elsewhere.id).status == "READY"
+
+
+def outbox() -> list[str]:
+    return list(django.apps.apps.get_model("horae", "OutboxEntry").objects.values_list("job_name", flat=True))
+
+
+def test_a_refusal_reaches_the_caller_or_else_the_log(app: Any, caplog: pytest.LogCaptureFixture) -> None:
+    invalid = app.connect.using(group="missing")
+    with pytest.raises(Invalid, match="group"):
+        invalid.enqueue()
+    with atomic():
+        invalid.schedule("invalid", "1h")
+        app.connect.schedule("valid", "1h")
+    assert app.connect.get("valid") and not outbox()
+    assert "Dropped the invalid task project.connect.invalid" in caplog.text
+
+
+def test_a_worker_sends_what_a_process_committed_before_it_died(app: Any) -> None:
+    code = """if True:
+        import os, django
+        django.setup()
+        from django.db import transaction
+        from tests.support.django_project.tasks import connect
+        with transaction.atomic():
+            transaction.on_commit(lambda: os._exit(0))
+            connect.schedule("died", "0s")
+    """
+    subprocess.run([sys.executable, "-c", code], env=os.environ | app.ENVIRONMENT, check=True)
+    eventually(lambda: (status := app.connect.status("died")) and status.state == "succeeded")
+
+
 def test_command_reports_a_wrong_option(app: Any) -> None:
     with pytest.raises(CommandError, match="concurrency"):
         call_command("horae_worker", concurrency=0)
@@ -126,7 +172,7 @@ def test_deferred_tasks_start_by_priority(app: Any) -> None:
     [
         ("1 / 0", ZeroDivisionError, "in evaluate"),
         ("__import__('json').loads('')", json.JSONDecodeError, "in evaluate"),
-        ("object()", DoNotRetry, "result"),
+        ("object()", TypeError, "result"),
         ("'a' * 20_000", TypeError, "result"),
         ("{1: 2}", TypeError, "result"),
     ],
@@ -164,13 +210,20 @@ def test_example(nodes: Nodes, tmp_path: Path) -> None:
     assert nodes.output("worker").count("Reminding ada@example.com") == nodes.output("worker").count("Reminding") == 1
 
 
-def test_commit_keeps_the_data_and_raises_if_horae_is_unreachable(app: Any, nodes: Nodes) -> None:
-    [node] = nodes.cluster.urls
+def test_writes_outlast_an_outage_in_order(app: Any, nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    [node], later = nodes.cluster.urls, datetime(2099, 1, 1, tzinfo=UTC)
+    monkeypatch.setattr(app.tasks.sender, "_avoid_until_s", 0.0)
     nodes.cluster.pause(node)
     try:
-        with pytest.raises(Unreachable, match="has committed"), atomic():
-            connections["default"].cursor().execute("CREATE TABLE orders (id)")
-            app.connect.schedule("lost", "1h")
+        with atomic():
+            keys = [app.connect.enqueue(), *app.connect.enqueue_many([{}, {}])]
+        assert app.connect.schedule("moved", "1h") is None
+        app.connect.reschedule("moved", later)
+        app.connect.schedule("cancelled", "1h")
+        app.connect.cancel("cancelled")
+        keys.append(asyncio.run(app.connect.aenqueue()))
     finally:
         nodes.cluster.resume(node)
-    assert connections["default"].introspection.table_names() == ["orders"]
+    eventually(lambda: not outbox())
+    assert (app.connect.get("moved").at, app.connect.get("cancelled")) == (later, None)
+    eventually(lambda: all(app.connect.status(key).state == "succeeded" for key in keys))

@@ -5,7 +5,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +13,7 @@ import flask
 import pytest
 import yaml
 
-from horae_sdk import Client, Invalid, Unreachable
+from horae_sdk import Client, Invalid, NotFound, Unreachable
 from horae_sdk.tasks import DoNotRetry, Status, Task, Tasks, attempts, current_run
 from tests.support import worker_tasks
 from tests.support.applications import Nodes, eventually, running_nodes, working
@@ -181,8 +181,8 @@ def test_old_release_leaves_new_schedules_tasks_and_arguments_alone(nodes: Nodes
         changed.schedule("k", "0s", 1)
         eventually(lambda: reaches(changed, "k", "waiting").attempts)
         assert nodes.client.get_job("rolling.added")["version"] == 1
-        with working(new):
-            assert (reaches(added, "k", "succeeded").attempts, reaches(changed, "k", "succeeded").result) == (1, 1)
+    with working(new):
+        assert (reaches(added, "k", "succeeded").attempts, reaches(changed, "k", "succeeded").result) == (1, 1)
     assert old.sync(force=True)
     assert not nodes.client.get_jobs(["rolling.added"])
 
@@ -200,8 +200,8 @@ def test_staging_is_separate(nodes: Nodes, application: Application) -> None:
 
 
 def test_invalid_options_stop_the_start(tasks: Tasks) -> None:
-    tasks.task(name="eager", max_retries=101)(lambda: None)
-    with pytest.raises(Invalid, match=r"(?s)\.eager: .*max_retries"), working(tasks):
+    tasks.task(name="eager", tz="Mars/Olympus")(lambda: None)
+    with pytest.raises(Invalid, match=r"(?s)\.eager: .*tz"), working(tasks):
         pass
 
 
@@ -232,3 +232,50 @@ def test_example_job_runs_its_task(application: Application, nodes: Nodes, tmp_p
     nodes.client.run_job(nodes.client.put_job(yaml.safe_load(file.read_text()))["job_id"])
     with working(tasks):
         assert nodes.client.run(nodes.run_of("task-example", "succeeded")["run_id"])["result"] == 2
+
+
+def test_runs_behind_a_slow_call_of_a_quick_task_go_to_another_worker(tasks: Tasks) -> None:
+    done, is_blocked, go_on = [], threading.Event(), threading.Event()
+
+    @tasks.task(max_retries=0)
+    def count(number: int) -> None:
+        if number == 60:
+            is_blocked.set()
+            go_on.wait(60)
+        done.append(number)
+
+    keys = count.enqueue_many({"number": number} for number in range(200))
+    eventually(lambda: all(count.status(key).state == "waiting" for key in keys))
+    with working(tasks, concurrency=1, grace_s=10):
+        assert is_blocked.wait(30)
+        with working(tasks):
+            eventually(lambda: len(done) == 199)
+        go_on.set()
+    assert sorted(done) == list(range(200))
+
+
+def test_a_shared_process_runs_async_tasks_together(nodes: Nodes, application: Application) -> None:
+    meet = application("children").task(worker_tasks.meet.function)
+    command = [sys.executable, "-m", "horae_sdk", "worker", "tests.support.worker_tasks:tasks", "--task", "meet"]
+    nodes.start_worker("shared", [*command, "--shared-process", "--concurrency", 20])
+    keys = meet.enqueue_many([{"parties": 20}] * 20)
+    assert {reaches(meet, key, "succeeded").result for key in keys} == {nodes.cluster.processes["shared"].pid}
+    nodes.cluster.processes["shared"].signal(signal.SIGTERM)
+    assert asyncio.run(nodes.cluster.wait_exit("shared")) == 0
+
+
+def test_the_log_of_a_running_task_is_readable(nodes: Nodes, application: Application, tmp_path: Path) -> None:
+    wait_for = application("children").task(lease_s=10)(worker_tasks.wait_for.function)
+    command = [sys.executable, "-m", "horae_sdk", "worker", "tests.support.worker_tasks:tasks", "--task", "wait_for"]
+    nodes.start_worker("talking", command)
+    key = wait_for.enqueue(str(tmp_path / "end"))
+    run_id = reaches(wait_for, key, "running").run["run_id"]
+
+    def log() -> bytes:
+        with suppress(NotFound):
+            return wait_for.jobs.client.run_log(run_id)
+
+    assert eventually(log).startswith(b"waiting for")
+    (tmp_path / "end").touch()
+    assert reaches(wait_for, key, "succeeded").output == f"waiting for {tmp_path}/end\ncleaned up\n"
+    nodes.kill("talking")

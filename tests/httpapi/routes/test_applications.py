@@ -45,14 +45,14 @@ async def test_a_release_owns_only_its_schedules(api: TestClient, client: AsyncC
     foreign = await create_job(api, name=SCHEDULE["name"])
     assert (await send(api, "PUT", SHOP, RELEASE, status=409))["errors"][0]["path"] == "schedules[0].name"
     await client.delete_job_by_id(foreign["job_id"])
-    done = await client.register_release("shop", RELEASE)
+    done = await client.register_release("shop", RELEASE | {"force": True})
     assert (done["saved"], done["deleted"]) == ([SCHEDULE["name"]], ["shop.old"])
     missing_task, dropped_run = done["warnings"]
     assert "task old" in missing_task and "shop.old " in dropped_run
     await client.delete_job_by_id(copy["job_id"])
     assert [one async for one in client.all_applications()] == [await client.application("shop")]
     await send(api, "DELETE", SHOP, status=409)
-    await client.register_release("shop", RELEASE | {"schedules": []})
+    await client.register_release("shop", RELEASE | {"schedules": [], "force": True})
     await client.delete_application("shop")
     await send(api, "GET", SHOP, status=404)
 

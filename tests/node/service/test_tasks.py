@@ -2,65 +2,15 @@
 
 from asyncio import create_task, gather, sleep
 from collections.abc import Awaitable, Callable
-from itertools import count
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from chaos.fuzz.api import Api
 from node.base.clock import unix_ms
 from node.interface.access import HAS_CLIENT_LEFT
 from node.interface.tasks import PollRequest
 from tests.support.node.edits import Site, play
-
-SHOP = "/v1/applications/shop"
-
-
-def target(task: str = "remind") -> dict[str, str]:
-    return {"type": "task", "application": "shop", "task": task}
-
-
-class Worker:
-    """A client that numbers its polls."""
-
-    def __init__(self, site: Site, name: str = "w", node: int = 0, **fields: Any) -> None:
-        self._api = Api(site.cluster.serving[node].node.service, f"n{node + 1}")
-        self._fields = {"worker": name, "tasks": ["remind"], "capacity": 1} | fields
-        self._sequence = count(1)
-
-    async def poll(self, **fields: Any) -> Any:
-        body = self._fields | {"sequence": next(self._sequence)} | fields
-        response = await self._api.request("POST", f"{SHOP}:poll", body, {})
-        assert response.status == 200, response.body
-        return response.body
-
-    async def take(self, wait_s: float = 5, **fields: Any) -> Any:
-        return (await self.poll(wait_s=wait_s, **fields))["runs"]
-
-    async def report(self, run: Any, outcome: str = "succeeded", **fields: Any) -> Any:
-        return await self.poll(capacity=0, sequence=0, results=[attempt(run) | {"outcome": outcome} | fields])
-
-
-def attempt(run: Any) -> dict[str, Any]:
-    return {"run_id": run["run_id"], "fence_token": run["fence_token"]}
-
-
-async def schedule(site: Site, key: object, run_in: float = 0, task: str = "remind", **fields: Any) -> str:
-    path = f"/v1/jobs/shop.{task}.{key}"
-    job = {"run_in": run_in, "target": target(task), "args": key, "after_completion": "delete"} | fields
-    await site.send("PUT", path, job, status=201)
-    return path
-
-
-async def register(site: Site, release: str, *scheduled: str, limit: int | None = None, **fields: Any) -> Any:
-    tasks = [{"name": name, "max_concurrent": limit} for name in scheduled or ["remind"]]
-    schedules = [{"name": f"shop.{name}", "schedule": "@every 1h", "target": target(name)} for name in scheduled]
-    return await site.send("PUT", SHOP, {"release": release, "tasks": tasks, "schedules": schedules} | fields)
-
-
-async def findings(site: Site, job: str) -> list[str]:
-    return [one["code"] for one in (await site.send("GET", f"{job}/explain"))["findings"]]
+from tests.support.node.tasks import SHOP, Worker, attempt, findings, register, schedule
 
 
 async def an_idle_worker_starts_a_task_at_its_due_time(site: Site) -> None:
@@ -180,26 +130,6 @@ async def dead_runs_are_counted_and_redriven_by_task(site: Site) -> None:
     assert len(await worker.take(capacity=9)) == 3
 
 
-async def an_old_release_takes_over_only_when_the_new_one_is_gone(site: Site) -> None:
-    await register(site, "old", "a")
-    await schedule(site, 1, 3600, "a")
-    first, *others = sorted(
-        await gather(*(register(site, "new", "b") for _ in range(3))), key=lambda one: not one["saved"]
-    )
-    assert (first["saved"], first["deleted"], len(first["warnings"])) == (["shop.b"], ["shop.a"], 1)
-    assert all(one["is_current"] and not one["saved"] for one in others)
-    worker = Worker(site, release="new")
-    for _ in range(5):
-        assert (await worker.poll(wait_s=29))["is_current"]
-        assert not (await register(site, "old", "a"))["is_current"]
-    assert not (await Worker(site, "o", release="old").poll())["is_current"]
-    await sleep(90)
-    assert (await register(site, "old", "a"))["deleted"] == ["shop.b"]
-    assert (await register(site, "new", "b"))["is_current"]
-    assert (await register(site, "old", "a", force=True))["is_current"]
-    assert not (await register(site, "new", "b"))["is_current"]
-
-
 async def a_waiting_poll_resumes_after_a_quota_or_a_pause(site: Site) -> None:
     await site.send("PUT", "/v1/teams/default", {"max_concurrent": 1})
     await site.create("call", "4000", run_in=0)
@@ -214,12 +144,6 @@ async def a_waiting_poll_resumes_after_a_quota_or_a_pause(site: Site) -> None:
     assert not waiting.done()
     await site.send("POST", "/v1/cluster:resume")
     assert await waiting
-
-
-async def a_schedule_is_renamed_at_the_job_limit(site: Site) -> None:
-    await site.send("PUT", "/v1/teams/default", {"max_jobs": 1})
-    await register(site, "1", "old")
-    assert (await register(site, "2", "new"))["saved"] == ["shop.new"]
 
 
 async def a_group_paces_workers(site: Site) -> None:
@@ -245,9 +169,7 @@ async def a_group_paces_workers(site: Site) -> None:
         a_newer_poll_ends_an_open_one,
         only_a_failure_uses_a_retry,
         dead_runs_are_counted_and_redriven_by_task,
-        an_old_release_takes_over_only_when_the_new_one_is_gone,
         a_waiting_poll_resumes_after_a_quota_or_a_pause,
-        a_schedule_is_renamed_at_the_job_limit,
         a_group_paces_workers,
     ],
 )

@@ -14,7 +14,7 @@ import pydantic
 import pytest
 
 from horae_sdk import Client, Conflict, Invalid, NotFound
-from horae_sdk.tasks import DoNotRetry, Scheduled, Task, Tasks, current_run
+from horae_sdk.tasks import DoNotRetry, Retry, Scheduled, Task, Tasks, current_run
 from horae_sdk.testing import FakeCluster, horae  # noqa: F401
 from tests.support.applications import Nodes, eventually, running_nodes, working
 
@@ -182,6 +182,52 @@ def test_task_can_schedule_its_own_key_again(backend: Fake | Real) -> None:
     assert poll.get("k") == Scheduled(key="k", at=LATER, arguments={"count": 2})
 
 
+def test_calls_without_keys_get_their_own(backend: Fake | Real) -> None:
+    @backend.tasks.task(max_retries=4, queue="mail")
+    def send(number: int) -> list[Any]:
+        run = current_run()
+        return [number, run.task, run.key, run.retries, run.max_retries]
+
+    with pytest.raises(TypeError, match="number"):
+        send.enqueue_many([{"number": 0}, {"number": "one"}])
+    keys = [send.enqueue(0), *send.enqueue_many({"number": number} for number in (1, 2)), *send.enqueue_many([])]
+    keys += [asyncio.run(send.aenqueue(3)), *asyncio.run(send.aenqueue_many([{"number": 4}]))]
+    assert [send.get(key).arguments["number"] for key in keys] == [0, 1, 2, 3, 4]
+    assert stored(backend, send.jobs.name("send", keys[1]))["target"]["queue"] == "mail"
+    assert backend.run(send, keys[1]) == "succeeded"
+    assert send.status(keys[1]).result == [1, "send", keys[1], 0, 4]
+
+
+def test_a_key_runs_once_for_a_time(backend: Fake | Real, remind: Task[..., None]) -> None:
+    at = datetime(2020, 1, 1, microsecond=999_999, tzinfo=UTC)
+    remind.schedule("k", at)
+    if isinstance(backend, Fake):
+        backend.run(remind, "k")
+    else:
+        with working(backend.tasks):
+            eventually(lambda: remind.status("k").state == "succeeded")
+    for _ in range(2):
+        remind.schedule("k", at.astimezone(LATER.tzinfo))
+        assert remind.status("k").state == "succeeded"
+        eventually(lambda: stored(backend, remind.jobs.name("remind", "k")) is None)
+
+
+@pytest.mark.cluster
+def test_a_task_chooses_when_it_is_retried(nodes: Nodes) -> None:
+    with closing(nodes.tasks()) as tasks:
+
+        @tasks.task(max_retries=1, backoff_base_s="1h")
+        def poll() -> int:
+            if not current_run().retries:
+                raise Retry("not ready", after="0.1s")
+            return current_run().attempt
+
+        key = poll.enqueue()
+        with working(tasks):
+            eventually(lambda: poll.status(key).state == "succeeded")
+        assert poll.status(key).result == 2
+
+
 def test_failed_one_off_is_kept(backend: Fake | Real) -> None:
     @backend.tasks.task
     def fail() -> None:
@@ -191,7 +237,7 @@ def test_failed_one_off_is_kept(backend: Fake | Real) -> None:
     assert backend.run(fail, "k") == "DoNotRetry"
     assert stored(backend, fail.jobs.name("fail", "k")) is not None
     assert (fail.status("k").state, fail.status("k").error.endswith("DoNotRetry: no")) == ("dead", True)
-    assert (fail.schedule("k", LATER), fail.status("k").state) == (True, "scheduled")
+    assert (fail.schedule("k", "1h"), fail.status("k").state) == (True, "scheduled")
 
 
 def test_sync_removes_only_its_own_stale_schedules(backend: Fake | Real) -> None:
@@ -201,7 +247,7 @@ def test_sync_removes_only_its_own_stale_schedules(backend: Fake | Real) -> None
             tasks.cron(schedule, name=name, tz="UTC", max_retries=7)(lambda: None)
         task = tasks.task(name="once")(lambda: None)
         try:
-            tasks.sync()
+            tasks.sync(force=True)
         finally:
             tasks.close()
         return task

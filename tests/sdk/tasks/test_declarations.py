@@ -1,13 +1,13 @@
 """Mistakes in declarations and arguments are reported before anything is sent, and the fixture's own behaviour."""
 
 from collections.abc import Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 
 from horae_sdk import BadArgument
-from horae_sdk.tasks import Tasks, current_run
+from horae_sdk.tasks import Retry, Tasks, current_run
 from horae_sdk.testing import FakeCluster, horae  # noqa: F401
 
 NOW = datetime(2035, 1, 1, tzinfo=UTC)
@@ -76,6 +76,11 @@ def test_invalid_declarations() -> None:
         (lambda: tasks.task(generator), "generator"),
         (lambda: tasks.cron("@daily", name="a")(lambda day: None), "day"),
         (lambda: tasks.cron(generator), "schedule"),
+        (lambda: tasks.cron("0 2 * *", name="a")(lambda: None), "5 fields"),
+        (lambda: tasks.cron([], name="a")(lambda: None), "cron expression"),
+        (lambda: tasks.cron("@daily", name="a", args={"days": 1})(lambda: None), "days"),
+        (lambda: Retry(after="soon"), "30 days"),
+        (lambda: Retry(after="31d"), "30 days"),
         (lambda: Tasks("a.b"), "name"),
         (lambda: Tasks("a", environment="Staging 2"), "environment"),
         (lambda: remind.using(max_concurrent=1), "decorator"),
@@ -83,6 +88,44 @@ def test_invalid_declarations() -> None:
     ]:
         with pytest.raises((TypeError, ValueError, BadArgument), match=named):
             declare()
+
+
+@pytest.mark.parametrize(
+    ("options", "requirement"),
+    [
+        ({"max_retries": -1}, "from 0 to 100"),
+        ({"max_retries": "3"}, "of type int"),
+        ({"max_retries": True}, "of type int"),
+        ({"timeout_s": "10 minutes"}, "a duration"),
+        ({"lease_s": timedelta(seconds=1)}, "from 10 to 86,400 s"),
+        ({"keep_days": "401d"}, "400 days"),
+        ({"priority": "urgent"}, "'high'"),
+        ({"overlap_policy": "queue"}, "'queue_all'"),
+        ({"queue": "e mail"}, "1 to 64"),
+        ({"labels": ["a"]}, "of type Mapping"),
+        ({"timeout_s": "1h30m", "keep_days": 400, "priority": "low", "backoff_jitter": 0, "tz": None}, None),
+        ({"max_concurrent": 5000, "notify": {"on": ["dead"]}, "exclude_calendars": ("a",), "queue": "mail"}, None),
+    ],
+)
+def test_options_are_checked_when_a_task_is_declared(options: dict[str, Any], requirement: str | None) -> None:
+    declare = Tasks("options").task(name="a", **options)
+    if requirement is None:
+        assert declare(lambda: None).name == "a"
+    else:
+        with pytest.raises(ValueError, match=f"a: {next(iter(options))} must be .*{requirement}"):
+            declare(lambda: None)
+
+
+def test_a_schedule_passes_its_arguments(cluster: FakeCluster) -> None:
+    own = Tasks("arguments")
+
+    @own.cron("@daily", args={"since": NOW})
+    def report(since: datetime) -> tuple[datetime, str, str | None]:
+        return since, current_run().task, current_run().key
+
+    own.sync()
+    assert cluster.jobs["arguments.report"]["args"] == {"since": "2035-01-01T00:00:00Z"}
+    assert cluster.run(report) == (NOW, "report", None)
 
 
 @pytest.mark.parametrize("settings", [{"token": "t"}, {"addresses": "127.0.0.1:9,horae.invalid"}])

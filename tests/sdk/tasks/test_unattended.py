@@ -84,3 +84,14 @@ async def test_sentry_receives_a_tasks_exception(server, monkeypatch):
         envelope = await asyncio.wait_for(bodies.get(), 60)
     event = json.loads(envelope.splitlines()[2])
     assert [error["type"] for error in event["exception"]["values"]] == ["KeyError"]
+
+
+async def test_the_output_so_far_is_the_start_of_the_log():
+    async with child_slot(f"{MODULE}:tasks") as slot:
+        running = attempt(slot, "talk", {})
+        ended = asyncio.create_task(running.run())
+        while "output" not in (heartbeat := running.heartbeat(1000)) and not ended.done():
+            await asyncio.wait([ended], timeout=0.01)
+        assert heartbeat["output"] == "first\n" and "output" not in running.heartbeat(1000)
+        slot.interrupt()
+        assert (await ended)["output"].startswith("first\nunfinished")

@@ -57,8 +57,8 @@ def test_expired_keys_are_reused_and_pruned_as_by_single_creates(driver: Driver,
     replies = driver.apply(c.CreateJobs(now_ms=later_ms, creates=tuple(creates))).reply.replies
     assert [reply.code for reply in replies] == ["ok"] * 3
     singly.apply(*creates)
-    for name in ("idempotency", "idempotency_times"):
-        assert len(driver.table(name)) == 4 and driver.table(name) == singly.table(name)
+    for name, rows in (("idempotency", 4), ("idempotency_times", 6)):  # Reused keys leave their old times to expire.
+        assert len(driver.table(name)) == rows and driver.table(name) == singly.table(name)
     singly.environment.close()
 
 

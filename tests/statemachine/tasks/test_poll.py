@@ -270,3 +270,32 @@ def test_only_the_first_report_of_a_success_stores_a_result(shop: Shop, outcome:
         shop.report(run_id, outcome, result=result)
         pull = shop.driver.run(run_id).pull
         assert (pull and pull.result) == kept
+
+
+AHEAD = {"capacity": 1, "ahead": 2, "quick_tasks": ("a",)}
+
+
+def test_runs_of_quick_tasks_are_taken_ahead_and_returned_without_a_loss(shop: Shop) -> None:
+    run_ids = [run_id for job_id in "ABCD" for run_id in shop.queue(job_id)]
+    assert shop.take(**AHEAD) == run_ids[:3]
+    shop.report(run_ids[2], "returned")
+    run = shop.driver.run(run_ids[2])
+    assert (run.losses, run.retries) == (0, 0)
+    assert shop.take(**AHEAD | {"capacity": 0}) == run_ids[2:]
+    shop.check()
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"target": task("b")},
+        {"delivery": "at_most_once"},
+        {"group": "g"},
+        {"start_deadline_s": 60},
+        {"run_timeout_s": 60},
+    ],
+)
+def test_a_run_that_could_suffer_from_it_is_not_taken_ahead(shop: Shop, fields: dict[str, Any]) -> None:
+    shop.send(c.PutGroup, team="t", name="g", spec=GroupSpec(max_concurrent=9))
+    run_ids = shop.queue("A", **fields) + shop.queue("B", **fields)
+    assert [shop.take(**AHEAD), shop.take(**AHEAD)] == [run_ids[:1], run_ids[1:]]

@@ -2,8 +2,8 @@
 
 import pytest
 
-from statemachine.access.idempotency import last_job_key
-from statemachine.model.limits import TEAM_APPLICATIONS_MAX
+from statemachine.jobs.completed import last_job_key
+from statemachine.model.limits import DECLARATION_KEPT_MS, TEAM_APPLICATIONS_MAX
 from statemachine.model.tasks import task_job_name
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
@@ -15,7 +15,12 @@ from tests.support.statemachine.tasks import SHOP, Shop, task
 DELETE = (c.DeleteJob(now_ms=NOW_MS, job_id="A", expected_version=1),)
 
 
-def test_an_older_release_changes_nothing_while_a_newer_one_lives(shop: Shop) -> None:
+def test_an_older_release_does_not_become_current_while_a_newer_one_lives(shop: Shop) -> None:
+    def current_after(release: str, **fields: bool) -> str | None:
+        shop.register(release, **fields)
+        with shop.driver.read_view() as view:
+            return view.task_index.application(SHOP).release
+
     shop.register("old")
     shop.register("new", changes=(put_job(target=task(), first_due_ms=None),))
     assert shop.register("new", changes=DELETE, expected_version=1).code == "version_conflict"
@@ -24,10 +29,19 @@ def test_an_older_release_changes_nothing_while_a_newer_one_lives(shop: Shop) ->
     shop.wait(80)
     shop.now_ms += 3_600_000  # Workers cannot poll during an outage of the cluster.
     shop.send(c.SetClock, epoch=0)
-    assert shop.register("old", changes=DELETE).code == "version_conflict" and shop.driver.table("jobs")
+    assert current_after("old") == "new"
     shop.wait(30)
-    assert shop.register("old", changes=DELETE).code == "ok" and not shop.driver.table("jobs")
-    assert [shop.register("old", force=True).code, shop.register("new").code] == ["ok", "version_conflict"]
+    assert [current_after("old"), current_after("new")] == ["old", "new"]
+    assert [current_after("old", force=True), current_after("new")] == ["old", "old"]
+
+
+def test_declared_tasks_add_up_to_a_limit(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(applications, "DECLARED_TASKS_MAX", 3)
+    for release, names, dropped in (("1", "ab", ""), ("2", "cd", ""), ("3", "b", "d")):
+        shop.register(release, tasks=dict.fromkeys(names), scheduled=tuple(names), dropped=tuple(dropped))
+    with shop.driver.read_view() as view:
+        assert {name: one.release for name, one in view.task_index.tasks(SHOP)} == {"b": "3", "c": "2"}
+        assert view.task_index.undeclared_until_ms(shop.now_ms) == shop.now_ms - DECLARATION_KEPT_MS
 
 
 @pytest.mark.parametrize(
@@ -95,7 +109,7 @@ def test_the_last_completed_job_of_a_name_is_remembered(shop: Shop) -> None:
         shop.wait(1)
         with shop.driver.read_view() as view:
             assert view.idempotency_entry("t", last_job_key("key")).job_id == job_id
-    assert len(shop.driver.table("idempotency_times")) == 1
+    assert len(shop.driver.table("idempotency")) == 1
 
 
 def test_a_dotted_task_and_a_key_get_different_job_names() -> None:

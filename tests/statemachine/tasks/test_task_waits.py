@@ -119,7 +119,7 @@ def test_reads_tell_due_runs_from_future_ones(shop: Shop) -> None:
     with shop.driver.read_view() as view:
         index, times_ms = view.task_index, (NOW_MS - 1, NOW_MS, NOW_MS + 3000)
         assert [index.backlog(SHOP + b"a\0", at_ms) for at_ms in times_ms] == [(0, 0), (1, 0), (4, 3000)]
-        assert [len(list(index.next_rows(SHOP, "a", at_ms))) for at_ms in times_ms] == [1, 2, 3]
+        assert [len(list(index.next_rows(head))) for head in index.lane_heads(SHOP)] == [3]
 
 
 @pytest.mark.parametrize(

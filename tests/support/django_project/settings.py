@@ -6,7 +6,7 @@ import sys
 
 INSTALLED_APPS = ["horae_sdk.django", "tests.support.django_project"]
 HORAE = {"name": "project", "deadline_s": 3}
-_BACKEND = {"BACKEND": "horae_sdk.django.backend.HoraeBackend"}
+_BACKEND = {"BACKEND": "horae_sdk.django.backend.HoraeBackend", "QUEUES": ["default", "mail"]}
 TASKS = {"default": _BACKEND, "retrying": {**_BACKEND, "OPTIONS": {"max_retries": 1, "backoff_base_s": 0.1}}}
 DATABASES = {
     alias: {

@@ -35,6 +35,8 @@ COMMANDS: list[c.Command] = [
     c.WakeGroups(now_ms=1),
     c.PollTasks(now_ms=1, team="t", application="shop", worker="w", tasks=("a",), sequence=1, capacity=1),
     c.RegisterRelease(now_ms=1, team="t", application="shop", release="1", tasks={"a": 2}),
+    c.PauseTask(now_ms=1, team="t", application="shop", task="a", reason="why"),
+    c.ResumeTask(now_ms=1, team="t", application="shop", task="a"),
     c.DeleteApplication(now_ms=1, team="t", application="shop"),
     c.DeleteCalendar(now_ms=1, name="x"),
     c.RunNow(now_ms=1, job_id="A", nonce="n", args=b"1"),

@@ -37,11 +37,11 @@ def test_counts_follow_a_redrive_by_task(horae: Horae, server: Server) -> None:
     work(server, "w2", "remind", outcome="failed")
     work(server, "w3", "remind")
     assert lines(horae, "task", "list")[1:] == [
-        "shop default old 0 0 - 0 1 not in the current release",
-        "shop default remind 1 2 2.0s 1/3 1 -",
+        "shop default old new 0 0 - 0 0.0 1 in no live release",
+        "shop default remind new 1 2 2.0s 1/3 0.0 1 -",
     ]
     [_, worker] = lines(horae, "task", "workers", "shop")
-    assert worker.startswith("shop default w3 4") and worker.endswith("r1 (not current)")
+    assert worker.startswith("shop default w3 4 all") and worker.endswith("r1 (not the newest)")
     assert json.loads(horae("task", "list", "--team", "red").stdout)["items"] == []
 
     horae("run", "redrive", "--task", "remind", "--team", "default", exit_code=2)
@@ -72,5 +72,47 @@ def test_status_says_why_a_lost_attempt_has_no_output(horae: Horae, server: Serv
 def test_a_task_job_is_listed_and_updated(horae: Horae) -> None:
     schedule(horae, "remind", "7")
     horae("job", "update", "shop.remind.7", "--task", "nudge")
-    assert shown_job(horae, "shop.remind.7")["target"] == {"type": "task", "application": "shop", "task": "nudge"}
+    target = {"type": "task", "application": "shop", "task": "nudge", "queue": None}
+    assert shown_job(horae, "shop.remind.7")["target"] == target
     assert "task shop nudge" in horae("job", "list", "--target", "task", "-o", "wide").stdout
+
+
+def test_a_task_is_paused_purged_and_resumed(horae: Horae, server: Server) -> None:
+    server.backend.fire(schedule(horae, "remind", "1"), is_last=True)
+    horae("task", "pause", "shop", "remnid", exit_code=1)
+    horae("task", "pause", "shop", "remind", "--reason", "mail is down")
+    assert {"health paused", "pause_reason mail is down"} <= set(lines(horae, "task", "show", "shop", "remind"))
+    horae("task", "purge", "shop", "remind", exit_code=2)
+    assert lines(horae, "task", "purge", "shop", "remind", "--yes") == ["1 call deleted"]
+    server.backend.fire(schedule(horae, "remind", "2"), is_last=True)
+    horae("task", "resume", "shop", "remind")
+    work(server, "w1", "remind", outcome="succeeded")
+    assert len(lines(horae, "run", "list", "--application", "shop", "--task", "remind", "--state", "succeeded")) == 2
+    assert lines(horae, "run", "list", "--application", "shop", "--task", "other") == ["No runs found."]
+
+
+def test_calls_are_listed_only_on_request(horae: Horae) -> None:
+    schedule(horae, "remind", "1")
+    horae("job", "create", "--name", "nightly", "--schedule", "@every 1h", "--noop")
+
+    def names(*options: str) -> list[str]:
+        return [job["name"] for job in json.loads(horae("job", "list", *options).stdout)["items"]]
+
+    assert names() == ["nightly"]
+    assert names("--calls") == names("--prefix", "shop.") == ["shop.remind.1"]
+
+
+def test_dead_runs_are_grouped_by_exception_type(horae: Horae, server: Server) -> None:
+    for key, error in enumerate(["KeyError: 1", "KeyError: 2", "TimeoutError"]):
+        server.backend.fire(schedule(horae, "remind", str(key)), is_last=True)
+        work(server, f"w{key}", "remind", outcome="failed", detail=error)
+
+    def groups() -> list[list[str]]:
+        return [line.split()[:4] for line in lines(horae, "run", "dead")[1:]]
+
+    assert groups() == [["shop.remind", "default", "TimeoutError", "1"], ["shop.remind", "default", "KeyError", "2"]]
+    assert lines(horae, "task", "show", "shop", "remind")[-2].startswith("KeyError 2 ")
+    horae("run", "dismiss", "--application", "shop", "--cause", "KeyErorr", "--yes", exit_code=1)
+    assert lines(horae, "run", "dismiss", "--application", "shop", "--cause", "KeyError", "--yes") == ["2 dismissed"]
+    assert lines(horae, "run", "redrive", "--application", "shop", "--cause", "TimeoutError") == ["1 redriven"]
+    assert groups() == []

@@ -1,0 +1,79 @@
+"""The service that pauses, resumes and purges a task."""
+
+from node.interface.errors import NotFound
+from node.interface.jobs import JobFilter
+from node.interface.tasks import PurgedResponse
+from node.service.core.base import BaseService, Dependencies
+from node.service.core.paging import in_turns
+from node.service.core.proposer import expect_ok, in_slices
+from node.service.jobs import Jobs
+from statemachine.model.records import Job, RunState
+from statemachine.model.targets import APPLICATION_NAME, TASK_NAME
+from statemachine.model.tasks import Task, task_job_name
+from statemachine.protocol.commands import DeleteJob, PauseTask, ResumeTask
+from statemachine.queries.read_view import ReadView
+from statemachine.store.keys import run_id_of
+from statemachine.store.tasks import application_key, task_key, task_key_for
+
+PURGE_PAGE = 500
+_WAITING = (RunState.SCHEDULED, RunState.QUEUED, RunState.RETRYING)
+
+
+class TaskControls(BaseService):
+    """Operations on all work of a task. Each raises NotFound for an unknown task."""
+
+    def __init__(self, deps: Dependencies, *, jobs: Jobs) -> None:
+        super().__init__(deps)
+        self._jobs = jobs
+
+    async def pause(self, team: str, application: str, task: str, reason: str | None) -> None:
+        await self._require(team, application, task)
+        command = PauseTask(now_ms=self._clock.wall_ms(), team=team, application=application, task=task, reason=reason)
+        await self._propose(command)
+
+    async def resume(self, team: str, application: str, task: str) -> None:
+        await self._require(team, application, task)
+        command = ResumeTask(now_ms=self._clock.wall_ms(), team=team, application=application, task=task)
+        await self._propose(command)
+
+    async def purge(
+        self, team: str, application: str, task: str, *, future: bool, cursor: str | None
+    ) -> PurgedResponse:
+        """Delete the next few calls that wait for a worker or a retry and, with `future`, those that are not due."""
+        if cursor is None:
+            await self._require(team, application, task)
+        key = task_key(application_key(team, application), task)
+        where = JobFilter(team=team, prefix=task_job_name(application, task, ""), calls=True)
+        page = await self._jobs.list(where=where, limit=PURGE_PAGE, cursor=cursor)
+        now_ms = self._clock.wall_ms()
+        calls = (one.job for one in page.items if task_key_for(one.job) == key)  # The prefix ignores case.
+        async with self._reads.scan_at(0) as (view, _):
+            jobs = [job async for job in in_turns(calls) if _waits(view, job, None if future else now_ms)]
+        deletes = [DeleteJob(now_ms=now_ms, job_id=job.job_id, expected_version=job.version) for job in jobs]
+        replies = await in_slices(self._proposer.propose, deletes)
+        return PurgedResponse(deleted=sum(reply.code == "ok" for reply in replies), next_cursor=page.next_cursor)
+
+    async def _propose(self, command: PauseTask | ResumeTask) -> None:
+        reply = await self._proposer.propose(command)
+        if reply.code == "unknown_task":
+            raise _unknown(command.team, command.application, command.task)
+        expect_ok(reply)
+
+    async def _require(self, team: str, application: str, task: str) -> None:
+        is_valid = not (APPLICATION_NAME.errors("", application) or TASK_NAME.errors("", task))
+        with await self._reads.open() as (view, _):
+            if not is_valid or view.task_index.task(task_key(application_key(team, application), task)) == Task():
+                raise _unknown(team, application, task)
+
+
+def _unknown(team: str, application: str, task: str) -> NotFound:
+    return NotFound(f"Application {application} of team {team} has no task {task}.")
+
+
+def _waits(view: ReadView, job: Job, due_by_ms: int | None) -> bool:
+    """Return whether a call is neither running nor finished, and is due by this time if there is one."""
+    assert job.run_at_ms is not None
+    if due_by_ms is not None and job.run_at_ms > due_by_ms:
+        return False
+    run = view.run(run_id_of(job.job_id, job.run_at_ms))
+    return view.first_unrecorded_ms(job.job_id) is not None or (run is not None and run.state in _WAITING)

@@ -1,0 +1,107 @@
+"""What a new time, or the same time again, makes of a key's runs."""
+
+from asyncio import sleep
+
+import pytest
+
+from chaos.fuzz.api import Api
+from node.base.clock import rfc3339
+from tests.support.node.edits import play
+from tests.support.node.tasks import Worker, schedule, target
+
+
+async def put(site, args, **when):
+    job = {"target": target(), "args": args, "after_completion": "delete"} | when
+    response = await Api(site.cluster.serving[0].node.service, "n1").request("PUT", "/v1/jobs/shop.remind.k", job, {})
+    assert response.status in (200, 201), response.body
+    return response.body
+
+
+async def run_all(worker):
+    """Run the calls that come within a few seconds, and return their arguments."""
+    done = []
+    while runs := await worker.take(3):
+        done.append(runs[0]["args"])
+        await worker.report(*runs)
+    return done
+
+
+async def a_moved_call_keeps_its_place(site):
+    for delay_s in (0, 0.5):
+        await put(site, "first", run_in=0)
+        await sleep(1)
+        for number in range(3):
+            await schedule(site, f"{delay_s}-{number}")
+            await put(site, number, run_in=delay_s)
+            await sleep(0.2 + number)
+        assert await run_all(Worker(site, f"w{delay_s}")) == [2, *(f"{delay_s}-{number}" for number in range(3))]
+
+
+async def a_place_does_not_start_a_call_early(site):
+    await put(site, 1, run_in=0)
+    await sleep(1)
+    await put(site, 2, run_in=4)
+    worker = Worker(site)
+    assert not await worker.take(3.5)
+    assert await run_all(worker) == [2]
+
+
+async def one_call_runs_and_the_newest_waits(site):
+    first, second = Worker(site, "a"), Worker(site, "b")
+    await put(site, 0, run_in=0)
+    [running] = await first.take()
+    for number in (1, 2, 3):
+        await put(site, number, run_in=0)
+        assert not await second.take(2)
+    await first.report(running)
+    assert await run_all(second) == [3]
+
+
+async def a_time_runs_once(site):
+    worker = Worker(site)
+    for offset_ms in (1000, -1000, -86_400_000):
+        at = rfc3339(site.now_ms() + offset_ms)
+        await put(site, "old", run_at=at)
+        await sleep(0.3)
+        await put(site, "new", run_at=at)
+        assert await run_all(worker) == ["new"]
+        for wait_s in (0, 70):
+            await sleep(wait_s)
+            await put(site, "again", run_at=at)
+            assert not await run_all(worker)
+
+
+async def a_time_that_has_run_does_not_replace_a_later_call(site):
+    worker, at = Worker(site), rfc3339(site.now_ms() - 5000)
+    await put(site, "first", run_at=at)
+    [running] = await worker.take()
+    await put(site, "later", run_in=2)
+    await worker.report(running)
+    await put(site, "first", run_at=at)
+    assert await run_all(worker) == ["later"]
+
+
+async def a_cancelled_time_can_run_again(site):
+    at = rfc3339(site.now_ms() - 5000)
+    await put(site, 1, run_at=at)
+    await sleep(1)
+    [run] = (await site.send("GET", "/v1/jobs/shop.remind.k/runs"))["items"]
+    await site.send("POST", f"/v1/runs/{run['run_id']}:cancel")
+    await sleep(5)
+    await put(site, 2, run_at=at)
+    assert await run_all(Worker(site)) == [2]
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        a_moved_call_keeps_its_place,
+        a_place_does_not_start_a_call_early,
+        one_call_runs_and_the_newest_waits,
+        a_time_runs_once,
+        a_time_that_has_run_does_not_replace_a_later_call,
+        a_cancelled_time_can_run_again,
+    ],
+)
+def test_scenario(tmp_path, scenario):
+    play(tmp_path, scenario)
