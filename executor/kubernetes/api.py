@@ -17,12 +17,13 @@ from weakref import WeakSet
 import aiohttp
 import msgspec
 from kubernetes_asyncio.client import Configuration
-from kubernetes_asyncio.config import load_incluster_config, load_kube_config
+from kubernetes_asyncio.config import load_incluster_config
 
 from executor.base.interface import Unavailable
 from executor.base.keepalive import keepalive_socket
 from executor.base.resolver import CachingResolver
 from executor.base.text import one_line
+from executor.kubernetes.kubeconfig import Headers, load_kubeconfig
 
 REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=35, sock_connect=5)
 """Longer than an admission webhook may take."""
@@ -143,14 +144,14 @@ class KubernetesApi:
         raise error
 
     async def _load(self) -> tuple[Configuration, aiohttp.ClientSession]:
-        config = Configuration()
+        config, headers = Configuration(), Headers()
         try:
             if self._kubeconfig is None:
                 load_incluster_config(config)
             else:
                 async with asyncio.timeout(CREDENTIALS_TIMEOUT_S):
-                    await load_kube_config(str(self._kubeconfig), client_configuration=config, persist_config=False)
-            return config, _open_session(config)
+                    headers = await load_kubeconfig(self._kubeconfig, config)
+            return config, _open_session(config, headers)
         except Exception as error:  # The library passes on the errors of YAML, files, TLS and exec plugins.
             # A YAML error quotes the file, which may hold a token.
             reason = "invalid YAML" if type(error).__module__.startswith("yaml") else str(error) or "timed out"
@@ -158,7 +159,7 @@ class KubernetesApi:
             raise _BadCredentials(f"cannot load Kubernetes credentials from {source}: {reason}") from None
 
 
-def _open_session(config: Configuration) -> aiohttp.ClientSession:
+def _open_session(config: Configuration, headers: Headers) -> aiohttp.ClientSession:
     """Return a session with TCP keepalive, for which the library's own client has no setting."""
     tls = ssl.create_default_context(cafile=config.ssl_ca_cert)
     tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Many clusters have a CA that strict verification rejects.
@@ -168,7 +169,7 @@ def _open_session(config: Configuration) -> aiohttp.ClientSession:
         tls.load_cert_chain(config.cert_file, config.key_file)
     # Each running container has a log stream, so slots limit the connections.
     connector = aiohttp.TCPConnector(limit=0, ssl=tls, resolver=CachingResolver(), socket_factory=keepalive_socket)
-    return aiohttp.ClientSession(connector=connector, proxy=config.proxy or None, trust_env=True)
+    return aiohttp.ClientSession(connector=connector, headers=headers, proxy=config.proxy or None, trust_env=True)
 
 
 class _BadCredentials(Exception):

@@ -189,7 +189,7 @@ class JobAttempt:
         obstacle = next(filter(None, map(status.pod_obstacle, active)), None)
         subject = next(filter(status.has_no_sandbox, active), None) if active else job
         if obstacle is None and subject is not None:
-            selector = f"involvedObject.uid={subject['metadata']['uid']},type=Warning"
+            selector = f"involvedObject.uid={subject['metadata']['uid']}"
             obstacle = status.event_obstacle(await self._list("events", status.Event, fieldSelector=selector))
         if obstacle and self._obstacle and obstacle.awaits_image != self._obstacle.awaits_image:
             self._start_error_since_s = None  # The two kinds of error have their own limits.

@@ -12,6 +12,9 @@ _STARTING = ("ContainerCreating", "PodInitializing", "CrashLoopBackOff")
 """Reasons for a waiting container that are no error of their own."""
 _PERMANENT = ("InvalidImageName", "ErrImageNeverPull")
 _PULL_ERRORS = ("ErrImagePull", "ImagePullBackOff", "RegistryUnavailable")
+_START_WARNINGS = ("FailedCreate", "FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox")
+_PROGRESS = ("Pulling", "Pulled", "Created", "Started")
+"""The events of a pod that has its volumes and its network."""
 _ADMISSION_DELAYS = (
     "exceeded quota",
     "status unknown for quota",
@@ -175,15 +178,21 @@ def pod_obstacle(pod: Json) -> Obstacle | None:
 
 
 def has_no_sandbox(pod: Json) -> bool:
-    """Return whether the pod is waiting for its volumes or network. Only its events say why."""
+    """Return whether the pod may be waiting for its volumes or network. Only its events say so.
+
+    Before Kubernetes 1.36, the condition also stays false while the first image is pulled.
+    """
     status = pod.get("status", {})
     conditions = {item["type"]: item["status"] for item in status.get("conditions", ())}
     return status.get("phase") == "Pending" and conditions.get("PodReadyToStartContainers") == "False"
 
 
 def event_obstacle(events: Sequence[Json]) -> Obstacle | None:
-    """Return the newest warning about the creation of a pod, its volumes or its network."""
-    reasons = ("FailedCreate", "FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox")
-    warnings = [event for event in events if event.get("reason") in reasons]
-    newest = max(warnings, key=lambda event: event.get("lastTimestamp") or "", default=None)
-    return None if newest is None else Obstacle(newest["reason"], newest.get("message", ""))
+    """Return the newest warning about the creation of a pod, its volumes or its network, unless the pod got past it."""
+    known = [event for event in events if event.get("reason") in (*_START_WARNINGS, *_PROGRESS)]
+    newest = max(
+        known, key=lambda event: (event.get("lastTimestamp") or "", event["reason"] in _PROGRESS), default=None
+    )
+    if newest is None or newest["reason"] in _PROGRESS:
+        return None
+    return Obstacle(newest["reason"], newest.get("message", ""))
