@@ -152,8 +152,7 @@ class DockerClient:
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Open a successful response. Raises DockerError or DockerUnavailable, also while the body is being read."""
         try:
-            url = f"{_HOST}/v{await self._api_version()}{path}"
-            async with self._get_session().request(method, url, params=query, json=body, headers=headers) as response:
+            async with await self._send(method, path, params=query, json=body, headers=headers) as response:
                 if response.status >= 400:
                     raise DockerError(response.status, await _error_message(response))
                 yield response
@@ -162,6 +161,18 @@ class DockerClient:
         except (aiohttp.ClientError, OSError, ValueError) as error:
             self._version = None  # the engine may have been upgraded
             raise self._unavailable(_reason(error)) from None
+
+    async def _send(self, method: str, path: str, **options: Any) -> aiohttp.ClientResponse:
+        """Send a request, and again if the engine was replaced by one that rejects the version with 400."""
+        version = await self._api_version()
+        response = await self._get_session().request(method, f"{_HOST}/v{version}{path}", **options)
+        if response.status != 400:
+            return response
+        await response.read()
+        self._version = None
+        if await self._api_version() == version:
+            return response
+        return await self._get_session().request(method, f"{_HOST}/v{self._version}{path}", **options)
 
     async def _api_version(self) -> str:
         if self._version is None:

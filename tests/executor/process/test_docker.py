@@ -321,3 +321,20 @@ def test_too_old_engine_is_rejected(offered: str) -> None:
 )
 def test_one_image_is_pulled_not_all_of_its_tags(image: str, parts: tuple[str, str]) -> None:
     assert split_image(image) == parts
+
+
+@pytest.mark.parametrize(("oldest", "newest", "chosen"), [("1.44", "1.52", "1.47"), ("1.24", "1.40", "1.40")])
+async def test_the_version_follows_an_engine_that_was_replaced_while_idle(
+    engine: FakeEngine, oldest: str, newest: str, chosen: str
+) -> None:
+    client = DockerClient(engine.path)
+    await client.start("a")
+    engine.oldest_version, engine.api_version = oldest, newest
+    await client.start("b")
+    assert engine.calls[-1] == f"POST /v{chosen}/containers/b/start"
+
+    engine.handlers["/c/start"] = responding('{"message": "bad mount"}', 400)
+    with pytest.raises(DockerError, match="bad mount"):
+        await client.start("c")
+    assert sum(call.endswith("/c/start") for call in engine.calls) == 1
+    await client.close()

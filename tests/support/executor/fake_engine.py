@@ -18,6 +18,7 @@ class FakeEngine:
     def __init__(self, path: Path) -> None:
         self.path = str(path)
         self.api_version = "1.41"
+        self.oldest_version = "1.24"
         self.wrote = b"\1\0\0\0\0\0\0\3hi\n"
         self.handlers: dict[str, Handler] = {}
         self.calls: list[str] = []
@@ -39,10 +40,15 @@ class FakeEngine:
     async def _handle(self, request: web.Request) -> web.StreamResponse:
         self.calls.append(f"{request.method} {request.path}")
         self.called.set()
+        if (version := request.path.split("/")[1][1:])[0].isdigit() and not self._supports(version):
+            return web.json_response({"message": f"client version {version} is not supported"}, status=400)
         for end, response in self.handlers.items():
             if request.path.endswith(end):
                 return await response(request)
         return await self._usual(request)
+
+    def _supports(self, version: str) -> bool:
+        return self.oldest_version <= version <= self.api_version
 
     async def _usual(self, request: web.Request) -> web.StreamResponse:
         match request.path.rpartition("/")[2]:
