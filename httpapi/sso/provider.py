@@ -31,6 +31,8 @@ SKEW_S = 60
 """Time by which the provider's clock may be ahead."""
 TIMEOUT_S = 5.0
 RESPONSE_BYTES_MAX = 1024 * 1024
+KEY_SET_TYPES = "application/jwk-set+json, application/json"
+"""A Kubernetes API server has its keys only in the first type."""
 CLIENT_ERRORS = ("invalid_client", "unauthorized_client")
 
 logger = logging.getLogger("horae.sso")
@@ -84,7 +86,7 @@ class Provider:
         is_reachable = False
         try:
             self._discovery = await self._discover()
-            self._keys = _signing_keys(await self._get(self._discovery.jwks_uri))
+            self._keys = _signing_keys(await self._get(self._discovery.jwks_uri, headers={"Accept": KEY_SET_TYPES}))
             is_reachable = True
             if self.config.client_id and (self.problem or check_client):
                 # A provider checks the client before the code, so this finds a wrong secret before a person does.
@@ -238,7 +240,8 @@ class Provider:
         status, response = await self.request("POST", url, headers=headers, data=body)
         if status >= 500:
             raise ProviderError(f"{url} responded with {status}")
-        if response.get("error") in CLIENT_ERRORS:
+        # Auth0 answers a wrong secret with 401 and `access_denied`.
+        if response.get("error") in CLIENT_ERRORS or (status, response.get("error")) == (401, "access_denied"):
             raise ProviderError("it rejects the client; check client_id and client_secret_file")
         return response
 

@@ -71,7 +71,13 @@ def caller_of(config: ProviderConfig, claims: Claims, prefix: str = PERSON_PREFI
     # Only the provider that people sign in through may name a person.
     has_email = config.client_id and claims.get("email") and claims.get("email_verified", True) in (True, "true")
     name = "".join(c if c.isprintable() else "?" for c in str(claims["email" if has_email else "sub"]))
-    if not (roles := config.roles_of(claims)):
+    roles = config.roles_of(claims)
+    if not roles and _lacks_groups(claims):
+        raise Forbidden(
+            f"{name} has no role in Horae, because the provider left out their groups, as Entra ID does above 200. "
+            "Ask an admin to send only the groups that are assigned to the application, or to match on its roles."
+        )
+    if not roles:
         raise Forbidden(
             f"{name} has no role in Horae, because no rule in --sso-config matches. Ask an admin for access. "
             f"The provider sent these claims: {', '.join(sorted(claims))}."
@@ -82,6 +88,13 @@ def caller_of(config: ProviderConfig, claims: Claims, prefix: str = PERSON_PREFI
         name=(prefix + name)[:NAME_LENGTH_MAX],
         expires_ms=int(min(claims["exp"] * 1000, TIME_MS_MAX)),
     )
+
+
+def _lacks_groups(claims: Claims) -> bool:
+    """Return whether the provider refers to the groups instead of listing them."""
+    elsewhere = claims.get("_claim_names")
+    is_referred_to = bool(claims.get("hasgroups")) or (isinstance(elsewhere, dict) and "groups" in elsewhere)
+    return is_referred_to and "groups" not in claims
 
 
 def base_url(request: web.Request) -> str:
