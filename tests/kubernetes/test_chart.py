@@ -133,10 +133,15 @@ async def test_workers_join_report_their_load_and_drain_on_scale_down(release: R
 def read_scaling_metric(release: Release, token: str) -> float:
     """Read the value that the chart's ScaledObject tells KEDA to read."""
     values = "workers.enabled=true,workers.autoscaling.enabled=true"
-    manifests = yaml.safe_load_all(
-        run("helm", "template", "horae", str(CHART), "-n", release.namespace, "--set", values)
-    )
+    text = run("helm", "template", "horae", str(CHART), "-n", release.namespace, "--set", values)
+    manifests = list(filter(None, yaml.safe_load_all(text)))
     [[trigger]] = (one["spec"]["triggers"] for one in manifests if one["kind"] == "ScaledObject")
+    [references] = (one["spec"]["secretTargetRef"] for one in manifests if one["kind"] == "TriggerAuthentication")
+    secrets = {one["metadata"]["name"]: one.get("data") for one in manifests if one["kind"] == "Secret"}
+    # KEDA trusts the CA only in tls mode, which it refuses without a certificate and a key.
+    assert trigger["metadata"]["authModes"] == "bearer,tls"
+    assert [one["parameter"] for one in references] == ["token", "ca", "cert", "key"]
+    assert all(secrets[one["name"]][one["key"]] for one in references[2:])
     url = trigger["metadata"]["url"].replace(".svc:", ".svc.cluster.local:")
     request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})
     with urllib.request.urlopen(request, context=release.tls()) as response:

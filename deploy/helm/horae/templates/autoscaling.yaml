@@ -19,6 +19,10 @@ spec:
         valueLocation: horae_runs_outstanding
         targetValue: {{ int .Values.workers.slots | quote }}
         authMode: bearer
+        {{- if .Values.tls.enabled }}
+        # KEDA 2.18 and later read this instead, and use the CA only in tls mode.
+        authModes: bearer,tls
+        {{- end }}
       authenticationRef: {name: {{ $name }}-worker}
 ---
 apiVersion: keda.sh/v1alpha1
@@ -31,5 +35,19 @@ spec:
     - {parameter: token, name: {{ $name }}-tokens, key: viewer}
     {{- if .Values.tls.enabled }}
     - {parameter: ca, name: {{ include "horae.tlsSecret" . }}, key: ca.crt}
+    - {parameter: cert, name: {{ $name }}-keda, key: tls.crt}
+    - {parameter: key, name: {{ $name }}-keda, key: tls.key}
+---
+# KEDA's tls mode needs a client certificate. The API asks for none, so this one proves nothing and may change.
+{{- $client := genSelfSignedCert "keda" nil nil 3650 }}
+apiVersion: v1
+kind: Secret
+type: kubernetes.io/tls
+metadata:
+  name: {{ $name }}-keda
+  labels: {{- include "horae.labels" . | nindent 4 }}
+data:
+  tls.crt: {{ $client.Cert | b64enc }}
+  tls.key: {{ $client.Key | b64enc }}
     {{- end }}
 {{- end }}
