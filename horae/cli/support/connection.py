@@ -75,11 +75,11 @@ def current_servers() -> Servers | None:
 
 
 def login_context() -> Context | None:
-    """Return the context that stores the session for the running command's servers, even if a flag names them."""
+    """Return the context of the running command's servers, even if a flag names them."""
     if (choice := current_servers()) is None:
         return None
     try:
-        return choice.context or read_contexts(contexts_path()).serving(choice.servers)
+        return choice.context or read_contexts(contexts_path()).serving(choice.servers, selected_context_name())
     except click.UsageError:
         return None  # --server must work while the contexts file is invalid.
 
@@ -102,15 +102,14 @@ def current_token() -> tuple[str | None, str]:
         return token, TOKEN_VARIABLE
     if (context := login_context()) is not None and context.session:
         return context.session, LOGIN_ORIGIN
-    choice = current_servers()
-    if choice is None or choice.context is None or choice.context.token_file is None:
+    if context is None or context.token_file is None:
         return None, "nowhere"
-    path = Path(choice.context.token_file).expanduser()
+    path = Path(context.token_file).expanduser()
     try:
         with path.open("rb") as file:
             text = file.read(TOKEN_BYTES_MAX).decode().strip()
     except (OSError, UnicodeDecodeError) as error:
-        raise click.UsageError(f"Cannot read the token file of context {choice.context.name}: {error}") from None
+        raise click.UsageError(f"Cannot read the token file of context {context.name}: {error}") from None
     return text or None, str(path)
 
 
@@ -125,8 +124,7 @@ server_option = click.option(
 
 def current_tls() -> ssl.SSLContext | None:
     """Return a TLS context for the configured CA file, or None for the system CAs. Raises UsageError."""
-    choice = current_servers()
-    named = None if choice is None or choice.context is None else choice.context.ca_file
+    named = None if (context := login_context()) is None else context.ca_file
     file = os.environ.get(CA_VARIABLE, "").strip() or named
     if file is None:
         return None

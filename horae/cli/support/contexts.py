@@ -35,11 +35,12 @@ class Contexts:
     current: str | None = None
     known: Mapping[str, Context] = field(default_factory=dict)
 
-    def serving(self, servers: str) -> Context | None:
-        """Return a context that has all of these comma-separated addresses, preferably one with a session."""
+    def serving(self, servers: str, selected: str | None = None) -> Context | None:
+        """Return a context with all these addresses, preferably the chosen one, or else one with a session."""
         wanted = {(one if "://" in one else f"http://{one}").rstrip("/") for one in map(str.strip, servers.split(","))}
         found = [context for context in self.known.values() if wanted <= set(context.servers)]
-        return max(found, key=lambda context: (bool(context.session), context.name == self.current), default=None)
+        preferred = selected or self.current
+        return max(found, key=lambda context: (context.name == preferred, bool(context.session)), default=None)
 
     def named(self, name: str) -> Context:
         """Return the named context. Raises UsageError with the closest match if it does not exist."""

@@ -178,7 +178,8 @@ def test_context_token_is_sent_only_to_its_servers(
     run("cluster", "status", "--server", server.address)
     run("cluster", "status", HORAE_URL=server.address)
     run("cluster", "status", HORAE_TOKEN="xyz")
-    assert seen == ["Bearer abc", None, None, "Bearer xyz"]
+    run("cluster", "status", "--server", server.address.replace("127.0.0.1", "localhost"))
+    assert seen == ["Bearer abc", "Bearer abc", "Bearer abc", "Bearer xyz", None]
     (tmp_path / "token").unlink()
     assert "token file of context prod" in run("cluster", "status", exit_code=2).stderr
 
