@@ -301,7 +301,7 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
                 remedy += " Older ticks are skipped after misfire_grace_s, unless misfire_policy is catch_up."
             return f"{remedy} If the service limits its rate, put the jobs in a group with max_per_s.", []
         case "no_task_worker":
-            remedy = "Start a worker that has this task, in the same team and HORAE_ENVIRONMENT."
+            remedy = "Start a worker that has this task and takes its queue, in the same team and HORAE_ENVIRONMENT."
             return f"{remedy} If one is running, check the task's name.", []
         case "task_workers_busy":
             return "Check that the application's workers are running. Add workers, or raise their concurrency.", [

@@ -17,7 +17,7 @@ from statemachine.model.targets import CALL_TYPES, TARGET_TYPES
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import KIND_MASK, job_id_of, kind_of_lane
 from statemachine.store.sessions import NodeState
-from statemachine.store.tasks import task_key_of
+from statemachine.store.tasks import QueueRow, task_key_of, task_queue_key
 from statemachine.tasks.waits import task_wait
 
 UNPLACEABLE_COUNTED_MAX = 10_000
@@ -81,7 +81,8 @@ def current_wait(view: ReadView, run: Run) -> Wait | None:
         case WaitsFor.TASK_WORKER:
             index, key = view.task_index, task_key_of(run)
             team, held = view.team(run.team), view.team_use(run.team).held
-            return task_wait(run, index.task(key), team, held, now_ms, has_worker=index.has_worker(key, now_ms))
+            has_worker = index.has_worker(key, now_ms, QueueRow.of(task_queue_key(run)).queue)
+            return task_wait(run, index.task(key), team, held, now_ms, has_worker=has_worker)
         case WaitsFor.NODE:
             own_node = view.session(str(run.node)) if run.kind is RunKind.NODE else None
             return obstacles_in(view).of(run, view.team(run.team), view.team_use(run.team), own_node)

@@ -10,6 +10,7 @@ from statemachine.model.records import UNAVAILABLE
 from statemachine.model.tasks import Task
 from statemachine.queries.task_index import Backlog
 
+_CRASH = "The task's process "
 _EXCEPTION = re.compile(r"((?:[\w<>]{1,64}\.){0,8}_?[A-Z]\w{0,63})(?::| \(|$)", re.ASCII)
 
 
@@ -38,5 +39,7 @@ def cause_in_task(cause: str, error: str) -> str:
 
     The dead list itself cannot group by it, because its causes come from a fixed vocabulary.
     """
+    if error.startswith(_CRASH):
+        return "process ended"
     match = _EXCEPTION.match(error.removeprefix(f"{UNAVAILABLE}: "))
     return cause if match is None else match[1][-CAUSE_LENGTH_MAX:]

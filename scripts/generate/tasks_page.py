@@ -3,13 +3,15 @@
 import ast
 import inspect
 from argparse import ArgumentParser, HelpFormatter
-from collections.abc import Iterator
-from functools import partial
+from collections.abc import Iterable, Iterator
+from functools import cached_property, partial
 from itertools import pairwise
 from textwrap import dedent, fill
-from typing import Any
+from typing import Any, get_args
 
 from horae_sdk import tasks
+from horae_sdk.models import TaskOptions
+from horae_sdk.tasks.status import State
 from horae_sdk.worker.command import add_arguments
 
 METHODS: dict[Any, tuple[str, ...]] = {
@@ -26,6 +28,15 @@ INTRODUCTION = """\
 
 This page is generated from `horae_sdk.tasks` by `make docs`. For an introduction, see
 [Use Horae from your application](../how-to/applications.md).
+
+| Type | Values |
+|---|---|
+| `Key` | A `str`, `int` or `UUID` |
+| `When` | A `datetime` with a time zone, or a delay: a `timedelta` or a text such as `"90s"` or `"3d"` |
+| `TaskOptions` | {options}. They are [job fields](jobs.md) with the same defaults, except as `Tasks.task` says. |
+| `State` | {states} |
+
+`ClientError` and its subclasses come from [`horae_sdk`](python-client.md).
 """
 
 
@@ -33,7 +44,12 @@ def tasks_page() -> str:
     first = ["Tasks", "Task", "current_run", "Run"]
     members = [getattr(tasks, name) for name in dict.fromkeys([*first, *tasks.__all__])]
     parts = [part for member in members for part in _member(member)]
-    return "\n".join([INTRODUCTION, *parts, *_worker()])
+    introduction = INTRODUCTION.format(options=_listed(TaskOptions.__annotations__), states=_listed(get_args(State)))
+    return "\n".join([introduction, *parts, *_worker()])
+
+
+def _listed(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
 
 
 def _member(member: Any) -> Iterator[str]:
@@ -66,10 +82,12 @@ def _function(function: Any, name: str) -> Iterator[str]:
 
 def _fields(kind: type) -> Iterator[str]:
     for statement, following in pairwise([*_parsed(kind).body, None]):
-        if isinstance(statement, ast.AnnAssign):
+        if isinstance(statement, ast.AnnAssign) and not ast.unparse(statement.target).startswith("_"):
             text = " ".join(ast.literal_eval(following.value).split()) if isinstance(following, ast.Expr) else ""
             annotation = ast.unparse(statement.annotation).replace("|", "or")
             yield f"| `{ast.unparse(statement.target)}` | `{annotation}` | {text} |"
+        elif isinstance(statement, ast.FunctionDef) and isinstance(getattr(kind, statement.name), cached_property):
+            yield f"| `{statement.name}` | `{ast.unparse(statement.returns)}` | {ast.get_docstring(statement)} |"
 
 
 def _parsed(member: Any) -> Any:

@@ -83,6 +83,8 @@ class TaskResponse(TypedDict):
     """Jobs that name it, including those that are not due."""
     waiting: int
     """Due runs that no worker has taken, except those behind a group or another run."""
+    unserved_queues: list[str]
+    """Queues with due runs that none of those workers takes."""
     running: int
     """Attempts in progress."""
     dead: int

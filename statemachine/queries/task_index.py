@@ -78,13 +78,17 @@ class TaskIndex(TableReader):
         workers = (decode_task_worker(value) for _, value in rows)
         return (worker for worker in workers if worker.seen_ms > cutoff_ms and not worker.has_left)
 
-    def has_worker(self, task: bytes, now_ms: int) -> bool:
-        """Return whether a live worker knows the task. It reads only the first few workers, and then estimates."""
+    def has_worker(self, task: bytes, now_ms: int, queue: str | None = None) -> bool:
+        """Return whether a live worker knows the task, and takes the queue if one is given.
+
+        It reads only the first few workers, and then estimates.
+        """
         team, application, name, _ = task.decode().split("\0")
         rows = self._transaction.rows(application_key(team, application), db=self._tables.task_workers)
         cutoff_ms, checksum = self.silent_until_ms(now_ms), task_checksum(name)
         workers = (decode_task_worker(value) for _, value in islice(rows, WORKERS_READ_MAX))
-        if any(one.seen_ms > cutoff_ms and not one.has_left and checksum in one.tasks for one in workers):
+        takers = (one for one in workers if queue is None or not one.queues or queue in one.queues)
+        if any(one.seen_ms > cutoff_ms and not one.has_left and checksum in one.tasks for one in takers):
             return True
         return next(rows, None) is not None and self.task(task).seen_ms > cutoff_ms
 

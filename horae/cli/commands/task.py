@@ -149,7 +149,8 @@ def purge(
     if not yes:
         click.confirm(f"Delete the waiting{' and future' * future} calls of {name}?", abort=True, err=True)
     deleted = call(server, lambda client: client.purge_task(application, name, team, future=future))
-    show({"deleted": deleted}, output, lambda _: f"{plural(deleted, 'call')} deleted")
+    hint = "" if deleted or future else "; --future also deletes those that are not due"
+    show({"deleted": deleted}, output, lambda _: f"{plural(deleted, 'call')} deleted{hint}")
 
 
 @task.command()
@@ -211,7 +212,7 @@ def _task_table(page: Json) -> str:
             item["running"] if item["max_concurrent"] is None else f"{item['running']}/{item['max_concurrent']}",
             item["succeeded_per_min"],
             item["dead"],
-            "in no live release" if item["current_release"] and not item["declared"] else None,
+            _note(item),
         )
         for item in page["items"]
     ]
@@ -231,12 +232,18 @@ def _task_table(page: Json) -> str:
     return with_page_hint(table(columns, rows, truncate=False) if rows else "No tasks found.", page)
 
 
+def _note(item: Json) -> str | None:
+    if item["unserved_queues"]:
+        return f"no worker takes queue {', '.join(item['unserved_queues'])}"
+    return "in no live release" if item["current_release"] and not item["declared"] else None
+
+
 def _task_fields(found: Json) -> str:
     pairs = [(name, value) for name, value in found.items() if name not in ("last_failure", "dead_causes")]
     if failure := found["last_failure"]:
         pairs.append(("last_failure", f"{failure['error']} ({format_relative(failure['at'])})"))
-        pairs.append(("last_failure_run", failure["run_id"]))
-    head = fields([(name, value) for name, value in pairs if value is not None])
+        pairs.append(("its_log", f"horae run logs {failure['run_id']}"))
+    head = fields([(name, value) for name, value in pairs if value not in (None, [])])
     causes = [(one["cause"], one["runs"], one["sample_run_id"]) for one in found["dead_causes"]]
     return f"{head}\n\n{table(('CAUSE', 'DEAD RUNS', 'LAST RUN'), causes, truncate=False)}" if causes else head
 
@@ -261,7 +268,8 @@ def _status_text(found: Json) -> str:
     pairs = [("job", job["name"]), ("state", state), ("args", job["args"]), ("due_at", job["run_at"])]
     if run is None:
         return fields(pairs)
-    pairs += [(name, run.get(name)) for name in ("started_at", "finished_at", "run_id", "attempt", "worker", "result")]
+    last_time = "retry_at" if run["state"] == "retrying" else "finished_at"
+    pairs += [(name, run.get(name)) for name in ("started_at", last_time, "run_id", "attempt", "worker", "result")]
     head = fields([*pairs, ("reason", format_cause(run) or None)])
     if not found["output"] and run["attempts"] and (last := run["attempts"][-1])["outcome"] == "lost":
         return f"{head}\n\nAttempt {last['attempt']} was lost. Look for its output in the worker's own log."

@@ -84,10 +84,12 @@ def _describe(view: Json, period: str) -> str:
 
 
 def _job_counts(view: Json) -> Json:
-    """Return the numbers of jobs by health, without the calls that are shown with their tasks."""
+    """Return the numbers of jobs by health, with the calls of unhealthy tasks counted apart."""
     counts = dict(view["jobs"])
     for task in view["unhealthy_tasks"]:
         counts[task["health"]] -= task["calls"]
+        calls = f"{task['health']} calls"
+        counts[calls] = counts.get(calls, 0) + task["calls"]
     return counts
 
 

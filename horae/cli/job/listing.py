@@ -65,8 +65,8 @@ def _parse_healths(context: click.Context, parameter: click.Parameter, texts: Se
 def list_jobs(server: str, output: str | None, watch: bool, selector: tuple[str, ...], **query: Any) -> None:
     """List jobs with their health and last error.
 
-    The calls of tasks are left out, unless a name, label or target selects them. -o wide adds each job's target and
-    ID, and the schedule if the terminal is too narrow for it.
+    The calls of tasks are left out, unless a name, label, health or target selects them. -o wide adds each job's
+    target and ID, and the schedule if the terminal is too narrow for it.
 
     \b
     Examples:
@@ -75,7 +75,9 @@ def list_jobs(server: str, output: str | None, watch: bool, selector: tuple[str,
       horae job list --sort next_run_at --watch
       horae job list --team billing --label tier=gold -o json | jq -r '.items[].name'
     """
-    if query["calls"] is None and not (selector or any(query[name] for name in ("name", "prefix", "q", "target"))):
+    if query["calls"] is None and not (
+        selector or any(query[name] for name in ("name", "prefix", "q", "health", "target"))
+    ):
         query["calls"] = False
     work = page_fetcher(lambda client, **at: client.jobs(**at), label=selector, **query)
     show_or_watch(server, work, output, lambda page: _table(page, wide=output == "wide"), watch=watch)

@@ -50,11 +50,21 @@ def _selection_options[Command: Callable[..., Any]](verb: str) -> Callable[[Comm
 @click.command()
 @optional_job_argument
 @click.option("--team", help="Show only this team's dead runs. With JOB, selects the job's team.")
+@click.option("--application", shell_complete=complete_applications, help="Show only this application's tasks.")
+@click.option("--task", help="With --application, only this task.")
 @page_options(has_all=False)
 @watch_option
 @client_options
 def dead(
-    server: str, output: str | None, watch: bool, job: str | None, team: str | None, limit: int, cursor: str | None
+    server: str,
+    output: str | None,
+    watch: bool,
+    job: str | None,
+    team: str | None,
+    application: str | None,
+    task: str | None,
+    limit: int,
+    cursor: str | None,
 ) -> None:
     """List dead runs, grouped by job and cause, or by task and exception type.
 
@@ -66,9 +76,14 @@ def dead(
       horae run dead
       horae run dead --team billing
       horae run dead nightly-report
+      horae run dead --application shop --task remind
     """
+    if task is not None and application is None:
+        raise click.UsageError("--task requires --application.")
 
     async def work(client: AsyncClient) -> Json:
+        if application is not None:
+            return await _selected_groups(client, await _scope(client, job, team, application, task), None)
         return await client.dead_run_groups(**await _scope(client, job, team), by_task=True, limit=limit, cursor=cursor)
 
     show_or_watch(server, work, output, lambda page: _groups(page, of_job=job is not None), watch=watch)
@@ -247,7 +262,10 @@ def _group_table(groups: list[Json]) -> str:
         )
         for group in groups
     ]
-    return fitted_table(("JOB", "TEAM", "CAUSE", "RUNS", "LAST", "ERROR"), rows)
+    return fitted_table(
+        ("JOB OR TASK" if any(group["task"] for group in groups) else "JOB", "TEAM", "CAUSE", "RUNS", "LAST", "ERROR"),
+        rows,
+    )
 
 
 async def _redrive_all(client: AsyncClient, scope: Json, cause: str | None) -> Json:

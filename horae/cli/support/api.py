@@ -1,6 +1,7 @@
 """API access for commands: run a client and convert its errors to messages and exit codes."""
 
 import re
+import shlex
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any
@@ -231,10 +232,24 @@ async def find_job(client: AsyncClient, text: str, team: str | None) -> dict[str
         page = await optional(client.jobs(team=owner, name=name))
         if page and any(job["name"] == name for job in page["items"]):
             raise JobNotFound(sanitize(f"Job {text} not found. Did you mean {name} --team {owner}?"))
+    if command := await optional(_task_command(client, text, team)):
+        raise JobNotFound(sanitize(f"Job {text} not found. It names a task or a finished call; run `{command}`."))
     where = "" if team is None else f" in team {sanitize(team)}"
     similar = await optional(_similar_names(client, text, team))
     hint = f" Did you mean {' or '.join(map(sanitize, similar))}?" if similar else ""
     raise JobNotFound(f"Job {sanitize(text)} not found{where}.{hint}")
+
+
+async def _task_command(client: AsyncClient, text: str, team: str | None) -> str | None:
+    """Return the command that shows APPLICATION.TASK or APPLICATION.TASK.KEY, if there is such a task."""
+    if "." not in text:
+        return None
+    application, task, *key = text.split(".", 2)
+    task = task.replace(":", ".")
+    if all(one["name"] != task for one in (await client.application(application, team=team))["tasks"]):
+        return None
+    words = ["horae", "task", "status" if key else "show", application, task, *key]
+    return shlex.join(words + (["--team", team] if team else []))
 
 
 async def find_job_id(client: AsyncClient, text: str, team: str | None) -> str:

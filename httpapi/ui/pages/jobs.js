@@ -47,8 +47,8 @@ export function showJobs(page) {
     const { finished = "false", ...others } = filters.values();
     if (finished === "calls") return { calls: true, ...others };
     if (finished === "any") return others;
-    const isByName = others.q || others.name || others.prefix;
-    return isByName ? { finished, ...others } : { finished, calls: false, ...others };
+    const selectsCalls = others.q || others.name || others.prefix || others.health || others.label || others.target;
+    return selectsCalls ? { finished, ...others } : { finished, calls: false, ...others };
   };
   const selection = new Selection({ query, changed: () => load(), signal: page.signal });
   const rows = new JobRows({ filters, selection, signal: page.signal });

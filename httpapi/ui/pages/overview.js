@@ -176,7 +176,7 @@ function outageRow({ team, destination, error, waiting_runs: waiting, since_at: 
 
 function taskRow({ team, application, task, health, calls, last_failure: failure }) {
   const error = health === "failing" ? failure : null;
-  const cause = error ? `${count(calls, "call")}: ${error.error}` : count(calls, "call");
+  const cause = error ? `${count(calls, "call")}: ${error.error}` : `${count(calls, "call waits", "calls wait")} for a worker`;
   return element(
     "li",
     { class: "unhealthy" },

@@ -90,20 +90,21 @@ function isOffered(task, team) {
 
 function taskColumns({ name: application, team, release }) {
   const runsLink = (task) => link("/ui/runs", { team, application, task: task.name }, element("strong", {}, task.name));
-  const causes = (task) => task.dead_causes.map(({ cause, runs }) => soft(`${number(runs)} ${cause}`));
+  const causes = (task) => task.dead_causes.map(({ cause, runs }) => link("/ui/dead", { team }, `${number(runs)} ${cause}`));
   const flagged = (value, isBad) => element("span", { class: isBad && "text-bad" }, number(value));
   return [
-    { title: "Task", class: "column-name", cell: (task) => [runsLink(task), release && !task.declared && soft("in no live release")] },
-    { title: "Health", class: "column-name", cell: (task) => [healthBadge(task), healthNote(task)] },
+    { title: "Task", class: "column-list column-time", cell: (task) => [runsLink(task), release && !task.declared && soft("in no live release")] },
+    { title: "Health", class: "column-list", cell: (task) => [healthBadge(task), healthNote(task)] },
     { title: "Per minute", cell: ({ succeeded_per_min: good, failed_per_min: bad }) => [number(good), bad > 0 && soft(`${number(bad)} failed`)] },
     { title: "Workers", cell: ({ workers, waiting }) => flagged(workers, workers === 0 && waiting > 0) },
     { title: "Waiting", cell: ({ waiting, oldest_waiting_s: age }) => [number(waiting), age !== null && soft(`for up to ${duration(age * 1000)}`)] },
     { title: "Running", cell: ({ running, max_concurrent: limit }) => number(running) + (limit === null ? "" : ` of ${number(limit)}`) },
-    { title: "Dead", class: "column-name", cell: (task) => [flagged(task.dead, task.dead > 0), ...causes(task)] },
+    { title: "Dead", class: "column-list column-time", cell: (task) => (task.dead ? causes(task) : "0") },
   ];
 }
 
-function healthNote({ health, pause_reason: reason, last_failure: failure }) {
+function healthNote({ health, pause_reason: reason, last_failure: failure, unserved_queues: queues }) {
+  if (queues.length) return soft(`No worker takes queue ${queues.join(", ")}.`);
   if (health === "failing") return element("a", { class: "soft", href: runUrl(failure.run_id) }, failure.error);
   return reason && soft(reason);
 }

@@ -38,6 +38,7 @@ from statemachine.model.targets import APPLICATION_NAME, TaskTarget
 from statemachine.model.tasks import Application, task_checksum, task_job_name
 from statemachine.protocol.commands import AnyReply, DeleteApplication, DeleteJob, JobReply, PutJob, RegisterRelease
 from statemachine.queries.read_view import ReadView
+from statemachine.queries.task_index import TaskIndex
 from statemachine.store.keys import KEY_BYTES_MAX, run_id_of
 from statemachine.store.tasks import application_key, task_key
 
@@ -96,7 +97,10 @@ class Applications(BaseService):
         async for task_name, task in in_turns(islice(index.tasks(key), TASKS_SHOWN_MAX)):
             backlog = index.backlog(task_key(key, task_name), now_ms)
             knowing = known[task_checksum(task_name)]
-            tasks.append(task_response(task_name, task, backlog, knowing, dead.get((name, task_name), []), now_ms))
+            unserved = _unserved_queues(index, task_key(key, task_name), now_ms) if knowing and backlog.runs else []
+            tasks.append(
+                task_response(task_name, task, backlog, knowing, unserved, dead.get((name, task_name), []), now_ms)
+            )
         stored = index.application(key) or Application()
         registered_at = None if stored.registered_ms is None else rfc3339(stored.registered_ms)
         return ApplicationResponse(
@@ -247,6 +251,11 @@ def _existing_key(view: ReadView, team: str, name: str) -> bytes:
     if APPLICATION_NAME.errors("", name) or not (index.application(key) or next(index.tasks(key), None)):
         raise NotFound(f"Team {team} has no application {name}.")
     return key
+
+
+def _unserved_queues(index: TaskIndex, task: bytes, now_ms: int) -> list[str]:
+    queues = {head.queue for head in index.lane_heads(task) if head.queue_ms <= now_ms}
+    return sorted(queue for queue in queues if not index.has_worker(task, now_ms, queue))
 
 
 def _is_schedule_of(application: str, job: Job) -> bool:

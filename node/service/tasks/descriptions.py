@@ -64,7 +64,13 @@ async def _calls_by_task(view: ReadView, team: str | None, health: Health) -> Co
 
 
 def task_response(
-    name: str, task: Task, backlog: Backlog, workers: int, dead: list[DeadCauseResponse], now_ms: int
+    name: str,
+    task: Task,
+    backlog: Backlog,
+    workers: int,
+    unserved_queues: list[str],
+    dead: list[DeadCauseResponse],
+    now_ms: int,
 ) -> TaskResponse:
     succeeded_per_min, failed_per_min = rates_per_minute(task, now_ms)
     return TaskResponse(
@@ -80,6 +86,7 @@ def task_response(
         workers=workers,
         jobs=task.jobs,
         waiting=backlog.runs,
+        unserved_queues=unserved_queues,
         running=task.running,
         dead=sum(cause.runs for cause in dead),
         dead_causes=dead[:CAUSES_SHOWN_MAX],

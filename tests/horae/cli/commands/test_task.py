@@ -112,7 +112,16 @@ def test_dead_runs_are_grouped_by_exception_type(horae: Horae, server: Server) -
 
     assert groups() == [["shop.remind", "default", "TimeoutError", "1"], ["shop.remind", "default", "KeyError", "2"]]
     assert lines(horae, "task", "show", "shop", "remind")[-2].startswith("KeyError 2 ")
+    assert len(lines(horae, "run", "dead", "--application", "shop", "--task", "remind")) == 3
     horae("run", "dismiss", "--application", "shop", "--cause", "KeyErorr", "--yes", exit_code=1)
     assert lines(horae, "run", "dismiss", "--application", "shop", "--cause", "KeyError", "--yes") == ["2 dismissed"]
     assert lines(horae, "run", "redrive", "--application", "shop", "--cause", "TimeoutError") == ["1 redriven"]
     assert groups() == []
+
+
+def test_the_name_of_a_task_or_a_finished_call_leads_to_its_command(horae: Horae, server: Server) -> None:
+    schedule(horae, "remind", "1")
+    assert "`horae task show shop remind`" in horae("job", "explain", "shop.remind", exit_code=1).stderr
+    assert "`horae task status shop remind 'a b.c'`" in horae("job", "show", "shop.remind.a b.c", exit_code=1).stderr
+    assert "horae task" not in horae("job", "show", "shop.remnid", exit_code=1).stderr
+    assert "horae task" not in horae("job", "show", "other.remind", exit_code=1).stderr

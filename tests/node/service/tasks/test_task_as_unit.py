@@ -8,7 +8,7 @@ from node.policy.task_summary import cause_in_task
 from node.service import dead_runs
 from node.service.tasks import controls, dead_groups
 from tests.support.node.edits import play
-from tests.support.node.tasks import SHOP, Worker, attempt, findings, register, schedule
+from tests.support.node.tasks import SHOP, Worker, attempt, findings, register, schedule, target
 
 REMIND = f"{SHOP}/tasks/remind"
 GROUPS = "/v1/dead-run-groups?by_task=true"
@@ -54,6 +54,15 @@ async def a_paused_task_waits_and_others_run(site):
     await sleep(0.1)
     await site.send("POST", f"{REMIND}:resume", {}, status=204)
     assert [run["args"] for run in await polling] == [1]
+
+
+async def a_queue_that_no_worker_takes_is_named(site):
+    job = await schedule(site, 1, target=target() | {"queue": "mail"})
+    assert await Worker(site, queues=["default"]).take() == []
+    assert "no_task_worker" in await findings(site, job)
+    assert (await described(site))["unserved_queues"] == ["mail"]
+    await Worker(site, "all").poll(capacity=0)
+    assert (await described(site))["unserved_queues"] == []
 
 
 async def unknown_tasks_are_not_found(site):
@@ -175,6 +184,7 @@ async def a_run_that_keeps_losing_its_workers_is_a_suspect(site):
     "scenario",
     [
         a_paused_task_waits_and_others_run,
+        a_queue_that_no_worker_takes_is_named,
         unknown_tasks_are_not_found,
         a_purge_deletes_only_waiting_calls,
         one_bug_is_one_failing_task,
@@ -206,7 +216,7 @@ def test_groups_beyond_the_merged_ones_are_still_listed(tmp_path, monkeypatch):
         ("TimeoutError", "TimeoutError"),
         ("shop.models.Order.DoesNotExist: no order", "shop.models.Order.DoesNotExist"),
         ("DoNotRetry (not retryable)", "DoNotRetry"),
-        ("The task's process exited with status 0.", "other error"),
+        ("The task's process exited with status 0.", "process ended"),
         ("order 7: missing", "other error"),
     ],
 )
