@@ -200,6 +200,8 @@ class JobCreated(msgspec.Struct, frozen=True, kw_only=True):
     dropped_runs: int = 0
     already_started: bool = False
     """These three are as in JobChanged. They are set only by `put_many`."""
+    is_abandoned: bool = False
+    """In a plan: the key returns to a time at which it has run, so this waiting job must be deleted."""
 
 
 class JobDeleted(NamedTuple):

@@ -226,6 +226,7 @@ class TaskResponse(ResponseBody, frozen=True, kw_only=True):
     workers: Annotated[Count, doc("Workers that know it.")]
     jobs: Annotated[Count, doc("Jobs that name it, including those that are not due.")]
     waiting: Annotated[Count, doc("Due runs that no worker has taken, except those behind a group or another run.")]
+    rejected: Annotated[Count, doc("Runs that wait for a worker that accepts their arguments.")]
     unserved_queues: Annotated[list[str], doc("Queues with due runs that none of those workers takes.")]
     running: Annotated[Count, doc("Attempts in progress.")]
     dead: Annotated[Count, doc("Runs in the dead list. Only the team's latest 10,000 groups are counted.")]

@@ -7,9 +7,12 @@ from msgspec.structs import replace
 from node.base.clock import rfc3339
 from node.interface.jobs import JobName, JobPut
 from statemachine.model.job_spec import JobRequest
-from statemachine.model.records import Job
+from statemachine.model.records import Job, RunState
 from statemachine.model.targets import TaskTarget
+from statemachine.queries.read_view import ReadView
+from statemachine.store.keys import run_id_of
 
+_WAITING = (RunState.SCHEDULED, RunState.QUEUED, RunState.RETRYING)
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -47,3 +50,11 @@ def with_remembered_time(job: Job, put: JobPut, stored: Job | None) -> Job:
     is_delayed_call = type(job.target) is TaskTarget and put.request.run_in is not None
     deletes_itself = job.run_at_ms is not None and job.after_completion == "delete"
     return replace(job, is_put_by_name=is_by_name and deletes_itself and not is_delayed_call)
+
+
+def is_waiting(view: ReadView, job: Job) -> bool:
+    """Return whether a one-off is neither running nor finished."""
+    if job.run_at_ms is None:
+        return False
+    run = view.run(run_id_of(job.job_id, job.run_at_ms))
+    return view.first_unrecorded_ms(job.job_id) is not None or (run is not None and run.state in _WAITING)

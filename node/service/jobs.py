@@ -52,7 +52,7 @@ from node.interface.timeouts import SHORT_TIMEOUT_S
 from node.policy import previews
 from node.policy.change_effects import dropped_runs, had_started
 from node.policy.edits import with_timeline
-from node.policy.keys import with_current_time, with_remembered_time
+from node.policy.keys import is_waiting, with_current_time, with_remembered_time
 from node.policy.make_up import report_missed
 from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import excluded_days_of, next_tick_to_run
@@ -422,7 +422,7 @@ class Jobs(BaseService):
             if isinstance(failure := reply or plan, HoraeError):
                 raise failure
             if isinstance(plan, JobCreated):
-                return plan
+                return await self._put(puts[number]) if plan.is_abandoned else plan
             assert isinstance(plan, PutJob) and not isinstance(reply, HoraeError)
             return await self._put_result(puts[number], plan, reply) or await self._put(puts[number])
 
@@ -438,9 +438,15 @@ class Jobs(BaseService):
         async for _ in self._tries():
             with await self._reads.open() as (view, _):
                 plan = self.plan(view, put)
-            if isinstance(plan, JobCreated):
+            if isinstance(plan, JobCreated) and not plan.is_abandoned:
                 return plan
             require_waiting_client()
+            if isinstance(plan, JobCreated):  # The next try finds the run of the stated time.
+                now_ms = self._clock.wall_ms()
+                await self._proposer.propose(
+                    DeleteJob(now_ms=now_ms, job_id=plan.job_id, expected_version=plan.version)
+                )
+                continue
             reply = None if plan.expected_version else await self._in_group(plan)
             if result := await self._put_result(put, plan, reply):
                 return result
@@ -464,8 +470,10 @@ class Jobs(BaseService):
         if stored is None:
             return self._plan_create(view, put, digest, now_ms)
         job = self._admit_put(put, stored.job_id, now_ms, _changeable(stored))
-        if is_same_definition(job, stored) or (is_by_name and self._has_run_before(view, job, stored)):
+        if is_same_definition(job, stored):
             return _unchanged(view, stored)
+        if is_by_name and self._has_run_before(view, job, stored):
+            return replace(_unchanged(view, stored), is_abandoned=is_waiting(view, stored))
         job = with_timeline(view, replace(job, restored_version=put.restored_version), stored)
         return PutJob(
             now_ms=now_ms,

@@ -83,6 +83,8 @@ class TaskResponse(TypedDict):
     """Jobs that name it, including those that are not due."""
     waiting: int
     """Due runs that no worker has taken, except those behind a group or another run."""
+    rejected: int
+    """Runs that wait for a worker that accepts their arguments."""
     unserved_queues: list[str]
     """Queues with due runs that none of those workers takes."""
     running: int

@@ -170,6 +170,8 @@ class FakeCluster:
         if job.get("run_at") is not None:
             job["run_at"] = datetime.fromisoformat(job["run_at"]).astimezone(UTC).isoformat(timespec="milliseconds")
         if delay is None and (name, job.get("run_at")) in self._times_run:
+            if name not in self._runs:
+                self.jobs.pop(name, None)
             return httpx.Response(200, json=job)
         before = self.jobs.get(name, {"job_id": uuid.uuid4().hex, "version": 0})
         job = {"run_at": None, "args": None, "labels": {}, **job, "job_id": before["job_id"]}

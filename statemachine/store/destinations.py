@@ -51,8 +51,13 @@ class DestinationId(NamedTuple):
 def destination_name(job: Job) -> str:
     """Return the name of a job's `Destination`, such as "host example.com:8443"."""
     target = job.target
-    name = f"task {target.application}.{target.task}" if type(target) is TaskTarget else target.canonical_destination()
-    return (name or job.target_type)[:UNREACHABLE_TEXT_MAX]
+    if type(target) is TaskTarget:
+        return destination_of_task(target.application, target.task)
+    return (target.canonical_destination() or job.target_type)[:UNREACHABLE_TEXT_MAX]
+
+
+def destination_of_task(application: str, task: str) -> str:
+    return f"task {application}.{task}"[:UNREACHABLE_TEXT_MAX]
 
 
 def destination_of(job: Job, run: Run) -> DestinationId:
@@ -163,7 +168,9 @@ class Destinations:
         """Note that the destination has answered the run's call, and so is not down."""
         if (known := self.get(key)) is None:
             return
-        if is_success and run.destination_wait is not None:
+        # A task worker's run forgets its wait when it starts.
+        has_waited = run.destination_wait is not None or (run.pull is not None and run.backoffs > run.retries)
+        if is_success and has_waited:
             self.successes[key] = self.successes.get(key, 0) + 1
         if known.down_ms is None and not known.nodes:
             return

@@ -233,6 +233,8 @@ def _task_table(page: Json) -> str:
 
 
 def _note(item: Json) -> str | None:
+    if item["rejected"]:
+        return f"no worker accepts the arguments of {plural(item['rejected'], 'call')}"
     if item["unserved_queues"]:
         return f"no worker takes queue {', '.join(item['unserved_queues'])}"
     return "in no live release" if item["current_release"] and not item["declared"] else None

@@ -103,7 +103,8 @@ function taskColumns({ name: application, team, release }) {
   ];
 }
 
-function healthNote({ health, pause_reason: reason, last_failure: failure, unserved_queues: queues }) {
+function healthNote({ health, pause_reason: reason, last_failure: failure, unserved_queues: queues, rejected }) {
+  if (rejected) return soft(`No worker accepts the arguments of ${count(rejected, "call")}.`);
   if (queues.length) return soft(`No worker takes queue ${queues.join(", ")}.`);
   if (health === "failing") return element("a", { class: "soft", href: runUrl(failure.run_id) }, failure.error);
   return reason && soft(reason);

@@ -22,6 +22,7 @@ from node.interface.tasks import (
     TaskWorkerResponse,
 )
 from node.policy.change_effects import dropped_runs
+from node.policy.pending_reasons import unavailable_destinations
 from node.policy.releases import Registration
 from node.policy.tasks import check_release
 from node.service.core.base import BaseService, Dependencies
@@ -39,6 +40,7 @@ from statemachine.model.tasks import Application, task_checksum, task_job_name
 from statemachine.protocol.commands import AnyReply, DeleteApplication, DeleteJob, JobReply, PutJob, RegisterRelease
 from statemachine.queries.read_view import ReadView
 from statemachine.queries.task_index import TaskIndex
+from statemachine.store.destinations import destination_of_task
 from statemachine.store.keys import KEY_BYTES_MAX, run_id_of
 from statemachine.store.tasks import application_key, task_key
 
@@ -94,12 +96,22 @@ class Applications(BaseService):
                     seen_at=seen_at,
                 )
             )
+        refused = {one.name: one.waiting for one in unavailable_destinations(view, team, TASKS_SHOWN_MAX)}
         async for task_name, task in in_turns(islice(index.tasks(key), TASKS_SHOWN_MAX)):
             backlog = index.backlog(task_key(key, task_name), now_ms)
             knowing = known[task_checksum(task_name)]
             unserved = _unserved_queues(index, task_key(key, task_name), now_ms) if knowing and backlog.runs else []
             tasks.append(
-                task_response(task_name, task, backlog, knowing, unserved, dead.get((name, task_name), []), now_ms)
+                task_response(
+                    task_name,
+                    task,
+                    now_ms,
+                    backlog=backlog,
+                    workers=knowing,
+                    rejected=refused.get(destination_of_task(name, task_name), 0),
+                    unserved_queues=unserved,
+                    dead=dead.get((name, task_name), []),
+                )
             )
         stored = index.application(key) or Application()
         registered_at = None if stored.registered_ms is None else rfc3339(stored.registered_ms)

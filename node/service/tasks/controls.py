@@ -3,20 +3,18 @@
 from node.interface.errors import NotFound
 from node.interface.jobs import JobFilter
 from node.interface.tasks import PurgedResponse
+from node.policy.keys import is_waiting
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import in_turns
 from node.service.core.proposer import expect_ok, in_slices
 from node.service.jobs import Jobs
-from statemachine.model.records import Job, RunState
+from statemachine.model.records import Job
 from statemachine.model.targets import APPLICATION_NAME, TASK_NAME
 from statemachine.model.tasks import Task, task_job_name
 from statemachine.protocol.commands import DeleteJob, PauseTask, ResumeTask
-from statemachine.queries.read_view import ReadView
-from statemachine.store.keys import run_id_of
 from statemachine.store.tasks import application_key, task_key, task_key_for
 
 PURGE_PAGE = 500
-_WAITING = (RunState.SCHEDULED, RunState.QUEUED, RunState.RETRYING)
 
 
 class TaskControls(BaseService):
@@ -48,7 +46,7 @@ class TaskControls(BaseService):
         now_ms = self._clock.wall_ms()
         calls = (one.job for one in page.items if task_key_for(one.job) == key)  # The prefix ignores case.
         async with self._reads.scan_at(0) as (view, _):
-            jobs = [job async for job in in_turns(calls) if _waits(view, job, None if future else now_ms)]
+            jobs = [job async for job in in_turns(calls) if (future or _is_due(job, now_ms)) and is_waiting(view, job)]
         deletes = [DeleteJob(now_ms=now_ms, job_id=job.job_id, expected_version=job.version) for job in jobs]
         replies = await in_slices(self._proposer.propose, deletes)
         return PurgedResponse(deleted=sum(reply.code == "ok" for reply in replies), next_cursor=page.next_cursor)
@@ -70,10 +68,5 @@ def _unknown(team: str, application: str, task: str) -> NotFound:
     return NotFound(f"Application {application} of team {team} has no task {task}.")
 
 
-def _waits(view: ReadView, job: Job, due_by_ms: int | None) -> bool:
-    """Return whether a call is neither running nor finished, and is due by this time if there is one."""
-    assert job.run_at_ms is not None
-    if due_by_ms is not None and job.run_at_ms > due_by_ms:
-        return False
-    run = view.run(run_id_of(job.job_id, job.run_at_ms))
-    return view.first_unrecorded_ms(job.job_id) is not None or (run is not None and run.state in _WAITING)
+def _is_due(job: Job, now_ms: int) -> bool:
+    return job.run_at_ms is not None and job.run_at_ms <= now_ms

@@ -66,11 +66,13 @@ async def _calls_by_task(view: ReadView, team: str | None, health: Health) -> Co
 def task_response(
     name: str,
     task: Task,
+    now_ms: int,
+    *,
     backlog: Backlog,
     workers: int,
+    rejected: int,
     unserved_queues: list[str],
     dead: list[DeadCauseResponse],
-    now_ms: int,
 ) -> TaskResponse:
     succeeded_per_min, failed_per_min = rates_per_minute(task, now_ms)
     return TaskResponse(
@@ -86,6 +88,7 @@ def task_response(
         workers=workers,
         jobs=task.jobs,
         waiting=backlog.runs,
+        rejected=rejected,
         unserved_queues=unserved_queues,
         running=task.running,
         dead=sum(cause.runs for cause in dead),

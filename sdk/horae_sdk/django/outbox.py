@@ -1,16 +1,18 @@
 """Store writes in the application's database, so that a commit never loses its tasks.
 
 The process that made a write sends it after the commit. If it cannot, or dies first, a worker's sweep does. A sender
-claims an entry first, and only the oldest entry of a job can be claimed, so the writes of one key keep their order.
+claims the oldest entry of a job, and sends what that and all later ones add up to. Sent one by one, an overdue call
+would start before the write that cancels or replaces it.
 """
 
 import secrets
 import time
+from collections import defaultdict
 from collections.abc import Sequence
-from functools import partial
+from functools import partial, reduce
 from itertools import batched
 from threading import Event
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from django.apps import apps
@@ -22,7 +24,7 @@ from horae_sdk.django.transactions import CommitSender, after_commit, open_trans
 from horae_sdk.errors import ClientError, Invalid
 from horae_sdk.tasks.jobs import Jobs, log
 from horae_sdk.tasks.supervisor import is_temporary
-from horae_sdk.tasks.writes import Write, send
+from horae_sdk.tasks.writes import Write, combined, send
 
 CLAIM_S = 30.0
 """The time that a sender gets in addition to its client's deadline."""
@@ -31,7 +33,23 @@ AVOID_S = 10.0
 REFUSED_WAIT_S = 60.0
 SWEEP_EVERY_S = 2.0
 ENTRIES_MAX = 500
-"""The entries of one query, which stays within SQLite's limit on parameters."""
+"""The jobs of one query."""
+COMBINED_MAX = 20_000
+"""Their entries, which stay within SQLite's limit on parameters."""
+
+
+class _Claimed(NamedTuple):
+    """The entries of one job, oldest first."""
+
+    entries: list[Any]
+
+    @property
+    def write(self) -> Write:
+        return reduce(combined, (msgspec.json.decode(entry.write, type=Write) for entry in self.entries))
+
+
+def _entries_of(claimed: Sequence[_Claimed]) -> Any:
+    return _entries().filter(id__in=[entry.id for one in claimed for entry in one.entries])
 
 
 def _entries() -> Any:
@@ -76,10 +94,13 @@ class OutboxSender(CommitSender):
         try:
             for names in batched(texts, ENTRIES_MAX, strict=False):
                 claimed = self._claim(names)
-                is_own = bool(claimed) and all(texts.get(entry.job_name) == entry.write for entry in claimed)
-                if claimed:
-                    result = self._send(claimed, has_caller=has_caller and is_own)
-                result = result if is_own else None
+                entries = [entry for one in claimed for entry in one.entries]
+                is_own = bool(entries) and all(texts.get(entry.job_name) == entry.write for entry in entries)
+                if is_own:
+                    result = self._send(claimed, has_caller=has_caller)
+                else:
+                    self._send_all(claimed)
+                    result = None
         except (ClientError, DatabaseError) as error:
             if has_caller and isinstance(error, ClientError) and not is_temporary(error):
                 raise
@@ -88,20 +109,24 @@ class OutboxSender(CommitSender):
             return None
         return result
 
-    def _claim(self, job_names: Sequence[str]) -> list[Any]:
-        """Return the oldest entry of each of these jobs, unless another process is sending it."""
+    def _claim(self, job_names: Sequence[str]) -> list[_Claimed]:
+        """Return the entries of each of these jobs, unless another process is sending them."""
         entries = _entries().filter(application=self.jobs.application, job_name__in=job_names)
         oldest = list(entries.values("job_name").annotate(oldest=Min("id")).values_list("oldest", flat=True))
         claim, now_s = secrets.token_hex(16), time.time()
         free = _entries().filter(id__in=oldest, claimed_until_s__lt=now_s)
         free.update(claim=claim, claimed_until_s=now_s + self.jobs.deadline_s + CLAIM_S)
-        return list(_entries().filter(id__in=oldest, claim=claim).order_by("id"))
+        names = list(_entries().filter(id__in=oldest, claim=claim).values_list("job_name", flat=True))
+        by_name = defaultdict(list)
+        for entry in entries.filter(job_name__in=names).order_by("id")[:COMBINED_MAX]:
+            by_name[entry.job_name].append(entry)
+        return list(map(_Claimed, by_name.values()))
 
-    def _send(self, claimed: Sequence[Any], *, has_caller: bool) -> bool | None:
+    def _send(self, claimed: Sequence[_Claimed], *, has_caller: bool) -> bool | None:
         """Send claimed entries together, and delete them. Raises ClientError unless a refusal has been dealt with."""
-        entries = _entries().filter(id__in=[entry.id for entry in claimed])
+        entries = _entries_of(claimed)
         try:
-            result = send(self.jobs, [msgspec.json.decode(entry.write, type=Write) for entry in claimed])
+            result = send(self.jobs, [one.write for one in claimed])
         except ClientError as error:
             if is_temporary(error):
                 entries.update(claimed_until_s=0)
@@ -114,17 +139,18 @@ class OutboxSender(CommitSender):
         entries.delete()
         return result
 
-    def _set_aside(self, claimed: Sequence[Any], error: ClientError) -> None:
+    def _set_aside(self, claimed: Sequence[_Claimed], error: ClientError) -> None:
         """Keep refused entries, because a token or a quota can be repaired. Only an invalid one can never be sent."""
-        entries = _entries().filter(id__in=[entry.id for entry in claimed])
+        entries, last = _entries_of(claimed), claimed[0].entries[-1]
         if isinstance(error, Invalid) and len(claimed) > 1:
-            for entry in claimed:
-                self._send([entry], has_caller=False)
+            for one in claimed:
+                self._send([one], has_caller=False)
         elif isinstance(error, Invalid):
-            log.error("Dropped the invalid task %s: %s", claimed[0].job_name, error)
-            entries.delete()
+            log.error("Dropped the invalid task %s: %s", last.job_name, error)
+            entries.filter(id=last.id).delete()
+            entries.update(claimed_until_s=0)  # The writes before it still count.
         else:
-            log.error("Horae refuses tasks such as %s, which stay in the outbox: %s", claimed[0].job_name, error)
+            log.error("Horae refuses tasks such as %s, which stay in the outbox: %s", last.job_name, error)
             entries.update(claimed_until_s=time.time() + REFUSED_WAIT_S)
 
     def sweep(self) -> int:
@@ -135,15 +161,19 @@ class OutboxSender(CommitSender):
         left = entries.exclude(created_s__range=(time.time() - SWEEP_EVERY_S, time.time() + SWEEP_EVERY_S))
         names = left.exclude(job_name__in=busy).order_by("id").values_list("job_name", flat=True)
         claimed = self._claim(list(names[:ENTRIES_MAX]))
-        puts = [entry for entry in claimed if msgspec.json.decode(entry.write, type=Write).kind == "put"]
-        others = [[entry] for entry in claimed if entry not in puts]
+        self._send_all(claimed)
+        return len(claimed)
+
+    def _send_all(self, claimed: Sequence[_Claimed]) -> None:
+        """Send the puts together, and each other write alone."""
+        puts = [one for one in claimed if one.write.kind == "put"]
+        others = [[one] for one in claimed if one.write.kind != "put"]
         try:
             for group in filter(None, [puts, *others]):
                 self._send(group, has_caller=False)
         except ClientError:
-            entries.filter(id__in=[entry.id for entry in claimed]).update(claimed_until_s=0)
+            _entries_of(claimed).update(claimed_until_s=0)
             raise
-        return len(claimed)
 
     def sweep_until(self, stop: Event) -> None:
         """Sweep in this thread until the event is set."""

@@ -98,7 +98,7 @@ class Tasks:
             raise ValueError(f"Two tasks are named {name}. Pass name= to one of them.")
         task = Task(function, name, options, self.jobs, self.sender)
         if schedule is not None:
-            check_schedule(name, schedule)
+            check_schedule(name, schedule, options.get("tz"))
             arguments = task.parameters.encode(task.parameters.bind(**args or {}))
             self.jobs.schedules[name] = {"schedule": schedule, "args": arguments}
         self.declared[name] = task

@@ -1,4 +1,7 @@
-"""Check the options of a task when it is declared. The cluster checks the rest when a worker starts."""
+"""Check the options of a task when it is declared. The cluster checks the rest when a worker starts.
+
+That includes the names of time zones, because this machine may know fewer than the cluster does.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -7,7 +10,7 @@ from difflib import get_close_matches
 from types import NoneType, UnionType
 from typing import Any, Literal, get_args, get_origin, get_type_hints, is_typeddict
 
-from horae_sdk.models import TaskOptions
+from horae_sdk.models import Notify, TaskOptions
 from horae_sdk.tasks.option_limits import LIMITS
 from horae_sdk.tasks.times import seconds_of
 
@@ -34,6 +37,10 @@ def _unmet_requirement(name: str, value: object) -> str | None:
         return " or ".join(text for kind in kinds for text in _describe(kind))
     if name == "queue" and isinstance(value, str) and not QUEUE_NAME.fullmatch(value):
         return "1 to 64 characters from A-Z a-z 0-9 _ . -"
+    if name == "runbook_url" and isinstance(value, str) and not value.lower().startswith(("http://", "https://")):
+        return "an http or https URL"
+    if name == "notify" and isinstance(value, Mapping) and not value.keys() <= Notify.__annotations__.keys():
+        return f"a dict with keys from {', '.join(Notify.__annotations__)}"
     is_duration = timedelta in kinds
     if name not in _LIMITS or not isinstance(value, (timedelta | str | int | float) if is_duration else (int | float)):
         return None
@@ -60,8 +67,8 @@ def _describe(kind: Any) -> Iterator[str]:
         yield "of type " + ("dict" if is_typeddict(kind) else (get_origin(kind) or kind).__name__)
 
 
-def check_schedule(task: str, schedule: object) -> None:
-    """Raise ValueError if a schedule has the wrong shape."""
+def check_schedule(task: str, schedule: object, tz: object) -> None:
+    """Raise ValueError if a schedule has the wrong shape, or lacks its zone."""
     expressions = schedule if isinstance(schedule, list | tuple) else [schedule]
     if not expressions or not all(isinstance(one, str) for one in expressions):
         raise ValueError(f"{task}: the schedule must be a cron expression, or a list of them.")
@@ -70,3 +77,5 @@ def check_schedule(task: str, schedule: object) -> None:
             continue
         if len(expression.split()) != 5:
             raise ValueError(f"{task}: {expression!r} must have 5 fields: minute hour day-of-month month day-of-week.")
+        if not tz:
+            raise ValueError(f'{task}: a cron expression needs a time zone, such as tz="UTC".')

@@ -17,7 +17,7 @@ NOT_STORED = "The result was not stored."
 
 @dataclass(frozen=True, kw_only=True)
 class Status:
-    """A one-off and its run. `started_at`, `error` and `output` describe the latest attempt."""
+    """A one-off and its run. `error` and `output` are those of the last attempt that has ended."""
 
     key: str
     state: State

@@ -86,7 +86,8 @@ class Task[**P, R]:
         """Run the function once with these arguments, replacing any one-off with this key. A past time means now.
 
         Return False if the one-off to replace has already started. The new one then waits for it. A key runs only once
-        for each `datetime`. Raises TypeError if the arguments do not fit the function's signature.
+        for each `datetime`: one that has run just removes a waiting one-off. Raises TypeError if the arguments do not
+        fit the function's signature.
         """
         return self._sender.submit([self._put(self._key(key), when, self.parameters.bind(*args, **kwargs))])
 
@@ -111,7 +112,10 @@ class Task[**P, R]:
         return self._sender.submit([Write("move", self.name, self._key(key), time_fields(when))])
 
     def cancel(self, key: Key) -> bool | None:
-        """Delete a one-off, and return whether that prevented a run. A started attempt finishes, but is not retried."""
+        """Delete a one-off, and return whether that prevented a run.
+
+        A started attempt finishes, but is not retried. The key is free at once, so a new call does not wait for it.
+        """
         return self._sender.submit([Write("delete", self.name, self._key(key))])
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> str:

@@ -45,6 +45,15 @@ class Write(msgspec.Struct, frozen=True):
         return Write(kind, self.task, self.key, fields, RETRY_KEY_PREFIX + secrets.token_hex(16))
 
 
+def combined(earlier: Write, later: Write) -> Write:
+    """Return one write with the effect of two that are made for one key at the same moment. Both are `for_later`."""
+    if later.kind != "move" or earlier.kind == "move":
+        return later
+    if earlier.kind == "delete":
+        return earlier
+    return Write("put", later.task, later.key, earlier.fields | later.fields, later.idempotency_key)
+
+
 def send(jobs: Jobs, writes: Sequence[Write]) -> bool:
     """Make one write and return its result, or several creates or puts with different keys. Raises ClientError."""
     if len(writes) != 1:

@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -18,7 +19,7 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.core.management.base import SystemCheckError
 from django.db import connections
-from django.db.transaction import atomic
+from django.db.transaction import atomic, on_commit
 
 from horae_sdk import Invalid
 from tests.support.applications import Nodes, copy_example, eventually, running_nodes
@@ -120,6 +121,23 @@ def test_a_refusal_reaches_the_caller_or_else_the_log(app: Any, caplog: pytest.L
         app.connect.schedule("valid", "1h")
     assert app.connect.get("valid") and not outbox()
     assert "Dropped the invalid task project.connect.invalid" in caplog.text
+
+
+def test_a_due_call_that_its_transaction_cancels_or_moves_never_starts(app: Any) -> None:
+    later = datetime(2099, 1, 1, tzinfo=UTC)
+    with atomic():
+        for key in ("dropped", "put off", "replaced"):
+            app.connect.schedule(key, "0s")
+        on_commit(lambda: time.sleep(0.5))
+        app.connect.cancel("dropped")
+        app.connect.reschedule("dropped", "0s")
+        app.connect.reschedule("put off", later)
+        app.connect.schedule("replaced", later)
+        app.connect.using(group="missing").schedule("replaced", "0s")
+    eventually(lambda: not outbox())
+    assert app.connect.status("dropped") is None
+    assert [app.connect.status(key).job["version"] for key in ("put off", "replaced")] == [1, 1]
+    assert app.connect.get("put off").at == app.connect.get("replaced").at == later
 
 
 def test_a_worker_sends_what_a_process_committed_before_it_died(app: Any) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from statemachine.queries.task_index import TaskIndex
 from tests.support.node.edits import play
-from tests.support.node.tasks import SHOP, Worker, register, schedule, target
+from tests.support.node.tasks import SHOP, Worker, attempt, register, schedule, target
 
 
 async def keep_working(site, seconds, **releases):
@@ -101,6 +101,22 @@ async def a_rejected_run_waits_and_blocks_nothing(site):
     assert (await site.send("GET", f"/v1/runs/{run['run_id']}"))["state"] == "succeeded"
 
 
+async def rejected_runs_are_counted_and_soon_follow_the_first_that_succeed(site):
+    old, new = Worker(site, "old", capacity=100), Worker(site, "new", capacity=100)
+    for key in range(300):
+        await schedule(site, key)
+    await sleep(1)
+    for runs in [await old.take() for _ in range(3)]:
+        await old.poll(capacity=0, sequence=0, results=[attempt(run) | {"outcome": "rejected"} for run in runs])
+    assert (await site.send("GET", SHOP))["tasks"][0]["rejected"] == 300
+    started_ms, done = site.now_ms(), 0
+    while done < 300:
+        runs = await new.take()
+        await new.poll(capacity=0, sequence=0, results=[attempt(run) | {"outcome": "succeeded"} for run in runs])
+        done += len(runs)
+    assert site.now_ms() - started_ms < 8000
+
+
 async def a_worker_takes_its_own_queues_or_all(site):
     for key, queue in enumerate([None, "default", "mail", "slow"]):
         await schedule(site, key, key / 100, target=target() | {"queue": queue})
@@ -134,6 +150,7 @@ async def a_worker_can_choose_the_time_of_a_retry(site):
         force_deletes_at_once_and_stopping_workers_do_not_undo_it,
         workers_that_start_together_save_a_schedule_once,
         a_rejected_run_waits_and_blocks_nothing,
+        rejected_runs_are_counted_and_soon_follow_the_first_that_succeed,
         a_worker_takes_its_own_queues_or_all,
         a_worker_can_choose_the_time_of_a_retry,
     ],

@@ -2,10 +2,13 @@
 
 from asyncio import sleep
 
+import msgspec
 import pytest
 
 from chaos.fuzz.api import Api
 from node.base.clock import rfc3339
+from node.interface.jobs import JobName, JobPut
+from statemachine.model.job_spec import JobRequest
 from tests.support.node.edits import play
 from tests.support.node.tasks import Worker, schedule, target
 
@@ -71,14 +74,20 @@ async def a_time_runs_once(site):
             assert not await run_all(worker)
 
 
-async def a_time_that_has_run_does_not_replace_a_later_call(site):
+async def a_time_that_has_run_takes_back_a_later_call(site):
     worker, at = Worker(site), rfc3339(site.now_ms() - 5000)
     await put(site, "first", run_at=at)
     [running] = await worker.take()
     await put(site, "later", run_in=2)
     await worker.report(running)
     await put(site, "first", run_at=at)
-    assert await run_all(worker) == ["later"]
+    assert await run_all(worker) == []
+    await put(site, "again", run_in=2)
+    job = {"name": "shop.remind.k", "target": target(), "run_at": at, "after_completion": "delete"}
+    [result] = await site.cluster.serving[0].node.service.jobs.put_many(
+        [JobPut(job=JobName("default", job["name"]), request=msgspec.convert(job | {"team": "default"}, JobRequest))]
+    )
+    assert not result.created and await run_all(worker) == []
 
 
 async def a_cancelled_time_can_run_again(site):
@@ -99,7 +108,7 @@ async def a_cancelled_time_can_run_again(site):
         a_place_does_not_start_a_call_early,
         one_call_runs_and_the_newest_waits,
         a_time_runs_once,
-        a_time_that_has_run_does_not_replace_a_later_call,
+        a_time_that_has_run_takes_back_a_later_call,
         a_cancelled_time_can_run_again,
     ],
 )
