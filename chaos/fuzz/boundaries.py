@@ -88,14 +88,16 @@ def _resumes(draw: Draw) -> Iterator[Step]:
 
 def _moves(draw: Draw) -> Iterator[Step]:
     """Move one-off jobs again and again: during a call, and behind a quota, where `rival` must stay behind."""
-    yield _job("moved", args={"takes_s": draw.pick(7, 9)}, overlap_policy=draw.pick("allow", "skip"))
+    for policy in ("allow", "skip"):
+        yield _job(f"moved_{policy}", args={"takes_s": draw.pick(7, 9)}, overlap_policy=policy)
     yield Step(START_S, "PUT", "/v1/teams/keys", {"max_concurrent": 1})
     yield _job("blocker", team="keys", run_at=_at(7), args={"takes_s": 10})
     yield _job("debounced", team="keys", args={"takes_s": 2})
     yield _job("rival", team="keys", run_at=_at(9), args={"takes_s": 2})
-    for at_s in (10, 12):
-        for name in ("moved", "debounced"):
-            yield Step(at_s, "PATCH", f"/v1/jobs/{{{name}}}", {"run_at": _at(at_s + draw.pick(0, 1))})
+    # The order is judged only for a run whose last edit clearly precedes its time.
+    for at_s, delays_s in ((10, (0, 1)), (12, (2, 3))):
+        for name in ("moved_allow", "moved_skip", "debounced"):
+            yield Step(at_s, "PATCH", f"/v1/jobs/{{{name}}}", {"run_at": _at(at_s + draw.pick(*delays_s))})
 
 
 def _overlaps(draw: Draw) -> Iterator[Step]:
