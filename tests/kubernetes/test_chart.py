@@ -174,8 +174,14 @@ async def test_kubernetes_job_outlives_its_worker_and_is_confined_to_listed_name
                 "-n", namespace, "get", "pods", "--field-selector=status.phase=Running", "-o", "name"
             ).strip()
 
-        refused = await wait_for_state(client, await start("default"), "dead")
-        assert "forbidden" in json.dumps(refused).lower()
+        refused_id = await start("default")
+
+        async def waits_for_permission() -> bool:
+            refused = await client.run(refused_id)
+            return refused["state"] == "queued" and "forbidden" in json.dumps(refused).lower()
+
+        await until("the refusal", waits_for_permission, TIMEOUT_S)
+        await client.cancel_run(refused_id)
 
         run_id = await start(namespace)
         pod = await until("the Job's pod", running_pod, TIMEOUT_S)
