@@ -83,6 +83,8 @@ class Task(Record, frozen=True, kw_only=True):
     running: int = 0
     seen_ms: int = 0
     """The last time that a worker knew the task."""
+    unused: Annotated[int, OMIT_DEFAULT] = 0
+    """Fields are stored by position, and rows of cluster version 6 have a number here."""
     release: Annotated[str | None, OMIT_DEFAULT] = None
     """The release whose declaration applies. None stands for the current one."""
     declared_ms: Annotated[int, OMIT_DEFAULT] = 0

@@ -50,11 +50,11 @@ def test_one_bug_is_one_row_and_its_task_is_paused_and_purged(screen: Screen, no
     work(node, 14, outcome="succeeded")
     screen.open("/ui")
     screen.see("3 calls: KeyError")
-    screen.open("/ui/dead")
+    screen.open("/ui/dead?team=default")
     screen.see("3 runs")
     screen.press("Dismiss: shop.remind (KeyError)")
     screen.press("Dismiss", "dialog")
-    screen.see("No dead runs.")
+    screen.see("3 runs dismissed.")
     screen.open(f"/ui/jobs/{finished}")
     screen.see("This job has finished or was deleted.")
 

@@ -322,8 +322,20 @@ async def test_call_whose_connection_breaks_is_not_unsent(executor: GrpcExecutor
         received.set()
         return await asyncio.Future()
 
-    async with grpc_server(respond) as server:
-        running = asyncio.create_task(attempt(executor, server.address))
+    async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        while data := await reader.read(65536):
+            writer.write(data)
+
+    # A server that stops may answer first, so a relay cuts the connection instead.
+    async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        server_reader, server_writer = await asyncio.open_connection("127.0.0.1", server.port)
+        copies = [asyncio.create_task(copy(*ends)) for ends in ((reader, server_writer), (server_reader, writer))]
         await received.wait()
-    outcome, _ = await running
+        for one in copies:
+            one.cancel()
+        writer.transport.abort()
+        server_writer.transport.abort()
+
+    async with grpc_server(respond) as server, await asyncio.start_server(relay, "127.0.0.1", 0) as front:
+        outcome, _ = await attempt(executor, f"127.0.0.1:{front.sockets[0].getsockname()[1]}")
     assert (outcome.kind, outcome.is_unsent, outcome.is_unconfirmed) == ("failed", False, True)

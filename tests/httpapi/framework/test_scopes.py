@@ -118,6 +118,11 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("GET /v1/applications/{application}/tasks/{task}/status", "key=7&team={team}", None, 403),
     ("PUT /v1/applications/{application}", "", {"team": RED, "release": "1", "tasks": [{"name": "a"}]}, 403),
     ("POST /v1/applications/{application}:poll", "", {"team": RED, "worker": "w"}, 403),
+    *(
+        (f"POST /v1/applications/{{application}}/tasks/{{task}}:{action}", "", body, status)
+        for action in ("pause", "resume", "purge")
+        for body, status in (({}, 404), ({"team": RED}, 403))
+    ),
     ("DELETE /v1/applications/{application}", "", None, 404),
     ("DELETE /v1/applications/{application}", "team={team}", None, 403),
     ("GET /v1/groups", "", None, 200),
