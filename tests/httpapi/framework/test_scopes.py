@@ -275,7 +275,17 @@ async def test_resource_of_another_team_looks_like_a_missing_one(
     for route, query, body, expected in CASES:
         if expected == 404:
             _, text = await send(api, blue, red, route, query, body)
-            for name in ("run_id", "job_id", "backfill_id", "token_id", "team", "secret", "group", "application"):
+            for name in (
+                "run_id",
+                "job_id",
+                "backfill_id",
+                "token_id",
+                "team",
+                "secret",
+                "group",
+                "application",
+                "task",
+            ):
                 text = text.replace(red[name], missing[name])
             assert await send(api, blue, missing, route, query, body) == (404, text), (route, query)
 
