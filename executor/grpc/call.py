@@ -61,15 +61,17 @@ async def call(assignment: Assignment, output: OutputSink, dialer: Dialer, conve
             return Outcome.failure(tunnel.error or str(error), is_unsent=_never_connected(channel, tunnel))
         except grpc.aio.AioRpcError as error:
             is_unsent = _never_connected(channel, tunnel)
-            is_unconfirmed = not is_unsent and _is_cut_off(channel, error.code())
+            is_unconfirmed = not is_unsent and _is_cut_off(channel, tunnel, error.code())
             outcome = await _failed(error, output) if tunnel.error is None else Outcome.failure(tunnel.error)
             return replace(outcome, is_unsent=is_unsent, is_unconfirmed=is_unconfirmed)
         return await _succeeded(messages, response, output)
 
 
-def _is_cut_off(channel: grpc.aio.Channel, code: grpc.StatusCode) -> bool:
+def _is_cut_off(channel: grpc.aio.Channel, tunnel: Tunnel, code: grpc.StatusCode) -> bool:
     """Return whether a deadline, a reset stream or a broken connection ended the call, and not the method itself."""
-    is_broken = code is grpc.StatusCode.UNAVAILABLE and channel.get_state() is not grpc.ChannelConnectivity.READY
+    # The channel can still be ready for a moment after it has failed the call.
+    is_open = tunnel.is_connected and channel.get_state() is grpc.ChannelConnectivity.READY
+    is_broken = code is grpc.StatusCode.UNAVAILABLE and not is_open
     return is_broken or code in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
 
 

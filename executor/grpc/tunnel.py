@@ -33,6 +33,8 @@ class Tunnel:
         self.dials = 0
         """The connections that gRPC has asked for, including those that failed."""
         self.has_connected = False
+        self.is_connected = False
+        """False before gRPC learns that the connection has ended."""
         self.error: str | None = None
         """The error that prevented or closed the connection. gRPC sees only a closed connection."""
 
@@ -68,12 +70,13 @@ class Tunnel:
         except RequestFailed as error:
             self.error = str(error)
             return
-        self.has_connected = True
+        self.has_connected = self.is_connected = True
         with remote:
             remote.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             async with asyncio.TaskGroup() as group:
                 sending = group.create_task(self._copy(local, remote, is_received=False))
                 await self._copy(remote, local, is_received=True)
+                self.is_connected = False
                 sending.cancel()
 
     async def _copy(self, source: socket.socket, sink: socket.socket, *, is_received: bool) -> None:

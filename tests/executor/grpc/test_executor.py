@@ -326,7 +326,7 @@ async def test_call_whose_connection_breaks_is_not_unsent(executor: GrpcExecutor
         while data := await reader.read(65536):
             writer.write(data)
 
-    # A server that stops may answer first, so a relay cuts the connection instead.
+    # A server that stops may answer first, so a relay cuts the connection.
     async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         server_reader, server_writer = await asyncio.open_connection("127.0.0.1", server.port)
         copies = [asyncio.create_task(copy(*ends)) for ends in ((reader, server_writer), (server_reader, writer))]
