@@ -14,8 +14,9 @@ from node.base.proposals import commit
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Role
 from statemachine.history.retention import ExpiredRecords, RetentionRule, retention_rule
-from statemachine.model.limits import PRUNED_RUNS_MAX
+from statemachine.model.limits import PRUNE_AFTER_MS, PRUNED_RUNS_MAX
 from statemachine.model.records import Job
+from statemachine.model.tasks import is_call
 from statemachine.protocol.commands import PruneItem, PruneRuns
 from statemachine.queries.read_view import ReadView
 
@@ -76,7 +77,11 @@ class RetentionScan:
         """Return the retention limits of the job, falling back to its team's and then the cluster's."""
         if self._disk_low and job.deleted_ms is not None:
             return RetentionRule(after_ms=now_ms, runs=None)  # Otherwise deleting jobs would free nothing for days.
-        return retention_rule(job, view.team(job.team), self._keep_days, now_ms, view.clock_gaps())
+        rule = retention_rule(job, view.team(job.team), self._keep_days, now_ms, view.clock_gaps())
+        if job.deleted_ms is not None and is_call(job):  # Each keeps its last version in the database.
+            crowded_ms = view.crowded_out_before_ms(job.team) - PRUNE_AFTER_MS  # A run ends before its job does.
+            return rule._replace(after_ms=max(rule.after_ms, crowded_ms))
+        return rule
 
 
 class RetentionLoop(NodePart):

@@ -65,7 +65,7 @@ def record_completion(ctx: ApplyContext, job: Job) -> None:
     if job.source is None and job.max_runs is None:
         return
     transaction, table, order = ctx.transaction, ctx.tables.completed_jobs, team_prefix(job.team) + b"s"
-    number = _next_number(ctx, order)
+    number = _next_number(ctx.transaction, ctx.tables, order)
     key = _key(job.team, job.name)
     if (earlier := transaction.read(key, table, _decode)) is not None:
         transaction.delete(order + U64.pack(earlier.number), db=table)
@@ -96,7 +96,7 @@ def _remember(ctx: ApplyContext, job: Job, keys: list[str]) -> None:
     row_keys, order = [pair_key(job.team, key) for key in keys], team_prefix(job.team) + b"r"
     for row_key in row_keys:
         ctx.transaction.put(row_key, entry, db=ctx.tables.idempotency)
-    number = _next_number(ctx, order)
+    number = _next_number(ctx.transaction, ctx.tables, order)
     listed = U64.pack(ctx.now_ms) + msgspec.msgpack.encode(row_keys)
     ctx.transaction.put(order + U64.pack(number), listed, db=ctx.tables.completed_jobs)
     _forget_oldest(ctx, order, number - REMEMBERED_RUNS_MAX)
@@ -113,8 +113,18 @@ def _forget_oldest(ctx: ApplyContext, order: bytes, until_number: int) -> None:
             forget_entry(ctx, listed[: U64.size] + row_key)
 
 
-def _next_number(ctx: ApplyContext, order: bytes) -> int:
-    newest = next(ctx.transaction.rows_before(order, order + b"\xff", db=ctx.tables.completed_jobs), None)
+def crowded_out_before_ms(transaction: Transaction, tables: Tables, team: str) -> int:
+    """Return the time before which the team's one-offs were forgotten to make room, or 0 if it has room."""
+    order = team_prefix(team) + b"r"
+    oldest = next(transaction.rows(order, db=tables.completed_jobs), None)
+    if oldest is None:
+        return 0
+    count = _next_number(transaction, tables, order) - U64.unpack_from(oldest[0], len(order))[0]
+    return int(U64.unpack_from(oldest[1])[0]) if count >= REMEMBERED_RUNS_MAX else 0
+
+
+def _next_number(transaction: Transaction, tables: Tables, order: bytes) -> int:
+    newest = next(transaction.rows_before(order, order + b"\xff", db=tables.completed_jobs), None)
     return 1 if newest is None else U64.unpack_from(newest[0], len(order))[0] + 1
 
 

@@ -18,7 +18,7 @@ from statemachine.history.activity import NO_TEAM, Interval, Resolution, count_q
 from statemachine.history.archive import StoredRun, is_archivable, stored_runs
 from statemachine.history.notifications import read_failures, read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, find_expired, jobs_to_check
-from statemachine.jobs.completed import read_completed
+from statemachine.jobs.completed import crowded_out_before_ms, read_completed
 from statemachine.jobs.versions import JobHistory, read_history
 from statemachine.model.groups import Group, is_group_name
 from statemachine.model.health import Health, job_error_of
@@ -290,6 +290,10 @@ class ReadView(TableReader):
     def runs_used(self, job: Job) -> int:
         """Return the number of ticks that count against a live job's `max_runs`."""
         return runs_used(self._transaction, self._tables, job)
+
+    def crowded_out_before_ms(self, team: str) -> int:
+        """Return the time before which the team's finished one-offs are too many to keep, or 0."""
+        return crowded_out_before_ms(self._transaction, self._tables, team)
 
     def completed_job(self, team: str, name: str) -> CompletedJob | None:
         """Return the record of a job that `after_completion: delete` removed, if it is remembered."""

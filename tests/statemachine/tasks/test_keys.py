@@ -36,6 +36,11 @@ class Key:
         return run_id
 
 
+def crowded_out_before_ms(shop):
+    with shop.driver.read_view() as view:
+        return view.crowded_out_before_ms("t")
+
+
 def remembered(shop):
     with shop.driver.read_view() as view:
         return "".join(name for name in "abc" if view.idempotency_entry("t", completed.last_job_key(name)))
@@ -99,8 +104,11 @@ def test_a_team_remembers_a_limited_number_of_calls_for_a_week(shop, monkeypatch
         shop.wait(1)
 
     monkeypatch.setattr(completed, "REMEMBERED_RUNS_MAX", 2)
+    crowded = [crowded_out_before_ms(shop)]
     for number, name in enumerate("abac"):
         complete(f"J{number}", name)
+        crowded.append(crowded_out_before_ms(shop))
+    assert crowded[0] == crowded[1] == 0 < crowded[2] <= crowded[4]
     assert (remembered(shop), len(shop.driver.table("idempotency"))) == ("ac", 4)
     monkeypatch.setattr(completed, "IDEMPOTENCY_KEPT_MS", 30_000)
     shop.wait(40)

@@ -8,6 +8,7 @@ import pytest
 from chaos.fuzz.api import Api
 from node.base.clock import rfc3339
 from node.interface.jobs import JobName, JobPut
+from statemachine.jobs import completed
 from statemachine.model.job_spec import JobRequest
 from tests.support.node.edits import play
 from tests.support.node.tasks import Worker, schedule, target
@@ -113,4 +114,22 @@ async def a_cancelled_time_can_run_again(site):
     ],
 )
 def test_scenario(tmp_path, scenario):
+    play(tmp_path, scenario)
+
+
+def test_the_history_of_a_team_is_limited_to_its_last_calls(tmp_path, monkeypatch):
+    async def scenario(site):
+        worker, job_ids = Worker(site), []
+        await site.create("other", run_in=0, after_completion="delete")
+        for key in range(4):
+            job_ids.append((await site.send("GET", await schedule(site, key)))["job_id"])
+            await worker.report(*await worker.take())
+            await sleep(70)
+        await sleep(130)
+        runs = (await site.send("GET", "/v1/runs"))["items"]
+        assert [run["job_name"] for run in runs] == ["shop.remind.3", "shop.remind.2", "other"]
+        with site.cluster.read_view() as view:
+            assert [view.job(job_id) is not None for job_id in job_ids] == [False, False, True, True]
+
+    monkeypatch.setattr(completed, "REMEMBERED_RUNS_MAX", 2)
     play(tmp_path, scenario)
