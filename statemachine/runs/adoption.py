@@ -30,7 +30,7 @@ from statemachine.store.keys import (
     overlap_scope,
 )
 
-_LIMITS = ("overlap_policy", "max_concurrent", "uses_previous_success", "all_nodes")
+_LIMITS = ("overlap_policy", "max_concurrent", "all_nodes")
 _limits = attrgetter(*_LIMITS)
 _NOT_ADMITTED: dict[str, Any] = {"exclusive": False, "turn": None, "fan_out": None}
 
@@ -39,7 +39,7 @@ def adopt(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Move a run to the job's version. Return whether it has kept its place in line."""
     before = definition_at(ctx, job.job_id, run.job_version)
     new = _with_definition(ctx, run, before or job, job)
-    has_new_limits = run.state is RunState.QUEUED and (before is None or _limits(before) != _limits(job))
+    has_new_limits = run.state is RunState.QUEUED and (before is None or _has_new_limits(ctx, run, before, job))
     was_held = run.waits_for is WaitsFor.RESUME
     if _is_held_by_pause(job, run):
         _hold(ctx, run, new, WaitsFor.RESUME)
@@ -49,6 +49,12 @@ def adopt(ctx: ApplyContext, job: Job, run: Run) -> bool:
         move_times(ctx, run, with_turn(ctx, new))
         return True
     return False
+
+
+def _has_new_limits(ctx: ApplyContext, run: Run, before: Job, job: Job) -> bool:
+    """Using the previous success only keeps a run from being claimed early. A due one keeps its place and its grace."""
+    is_affected = before.uses_previous_success != job.uses_previous_success and not _is_due(ctx, run)
+    return is_affected or _limits(before) != _limits(job)
 
 
 def _stays_active(ctx: ApplyContext, job: Job, run: Run, before: Job) -> bool:

@@ -290,6 +290,15 @@ def test_another_edit_does_not_extend_the_grace(driver: Driver) -> None:
     assert clear(cluster, "node down") == [[8]]
 
 
+@pytest.mark.parametrize("used_before", [False, True])
+def test_using_the_previous_success_or_not_does_not_extend_the_grace(driver: Driver, used_before: bool) -> None:
+    cluster = obstructed(driver, "node down", every_s=4, uses_previous_success=used_before)
+    cluster.wait(6)
+    cluster.edit(uses_previous_success=not used_before, first_due_ms=ms(8))
+    cluster.wait(2)
+    assert clear(cluster, "node down") == [[8]]
+
+
 @every_obstacle
 @pytest.mark.parametrize("overlap", ["skip", "queue_one"])
 def test_a_run_gives_way_before_it_has_adopted_an_edit(driver: Driver, name: str, overlap: str) -> None:
