@@ -7,12 +7,11 @@ from msgspec.structs import replace
 from node.base.clock import rfc3339
 from node.interface.jobs import JobName, JobPut
 from statemachine.model.job_spec import JobRequest
-from statemachine.model.records import Job, RunState
+from statemachine.model.records import WAITING_STATES, Job
 from statemachine.model.targets import TaskTarget
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import run_id_of
 
-_WAITING = (RunState.SCHEDULED, RunState.QUEUED, RunState.RETRYING)
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -57,4 +56,4 @@ def is_waiting(view: ReadView, job: Job) -> bool:
     if job.run_at_ms is None:
         return False
     run = view.run(run_id_of(job.job_id, job.run_at_ms))
-    return view.first_unrecorded_ms(job.job_id) is not None or (run is not None and run.state in _WAITING)
+    return view.first_unrecorded_ms(job.job_id) is not None or (run is not None and run.state in WAITING_STATES)

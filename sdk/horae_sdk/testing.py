@@ -73,7 +73,9 @@ class FakeCluster:
 
     @contextmanager
     def _running(self, task: Task[..., Any], key: Key | None, attempt: int) -> Iterator[tuple[Any, Any]]:
-        name, job, due_at = task.jobs.name(task.name, str(key)), None, datetime.now(UTC)
+        name = task.jobs.name(task.name, str(key))
+        job = None
+        due_at = datetime.now(UTC)
         stored = task.jobs.schedules.get(task.name, {}).get("args", {})
         if key is not None:
             if (job := self.jobs.get(name)) is None:

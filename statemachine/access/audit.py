@@ -58,7 +58,8 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
     if command.caller_id == ANONYMOUS and requires_tokens(ctx.transaction, ctx.tables):
         # The proposing node had not yet applied the entry that turned authentication on.
         return c.PlainReply(code="token_required")
-    before, is_routine = _subject(ctx, inner), _is_routine(ctx, inner)
+    before = _subject(ctx, inner)
+    is_routine = _is_routine(ctx, inner)
     ctx.caller = command.caller
     reply = handle(ctx, inner)
     ctx.caller = None

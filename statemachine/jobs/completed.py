@@ -93,7 +93,8 @@ def _remember(ctx: ApplyContext, job: Job, keys: list[str]) -> None:
     if not keys:
         return
     entry = encode(IdempotencyEntry(digest=b"", job_id=job.job_id, created_ms=ctx.now_ms))
-    row_keys, order = [pair_key(job.team, key) for key in keys], team_prefix(job.team) + b"r"
+    row_keys = [pair_key(job.team, key) for key in keys]
+    order = _one_offs_prefix(job.team)
     for row_key in row_keys:
         ctx.transaction.put(row_key, entry, db=ctx.tables.idempotency)
     number = _next_number(ctx.transaction, ctx.tables, order)
@@ -104,7 +105,8 @@ def _remember(ctx: ApplyContext, job: Job, keys: list[str]) -> None:
 
 def _forget_oldest(ctx: ApplyContext, order: bytes, until_number: int) -> None:
     """Forget a few of a team's one-offs that have expired, or are numbered up to `until_number`."""
-    table, cutoff_ms = ctx.tables.completed_jobs, ctx.age_cutoff_ms(IDEMPOTENCY_KEPT_MS)
+    table = ctx.tables.completed_jobs
+    cutoff_ms = ctx.age_cutoff_ms(IDEMPOTENCY_KEPT_MS)
     for key, listed in list(islice(ctx.transaction.rows(order, db=table), IDEMPOTENCY_PRUNE_MAX)):
         if U64.unpack_from(key, len(order))[0] > until_number and U64.unpack_from(listed)[0] > cutoff_ms:
             return
@@ -115,12 +117,16 @@ def _forget_oldest(ctx: ApplyContext, order: bytes, until_number: int) -> None:
 
 def crowded_out_before_ms(transaction: Transaction, tables: Tables, team: str) -> int:
     """Return the time before which the team's one-offs were forgotten to make room, or 0 if it has room."""
-    order = team_prefix(team) + b"r"
+    order = _one_offs_prefix(team)
     oldest = next(transaction.rows(order, db=tables.completed_jobs), None)
     if oldest is None:
         return 0
     count = _next_number(transaction, tables, order) - U64.unpack_from(oldest[0], len(order))[0]
     return int(U64.unpack_from(oldest[1])[0]) if count >= REMEMBERED_RUNS_MAX else 0
+
+
+def _one_offs_prefix(team: str) -> bytes:
+    return team_prefix(team) + b"r"
 
 
 def _next_number(transaction: Transaction, tables: Tables, order: bytes) -> int:

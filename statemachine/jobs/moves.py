@@ -3,7 +3,7 @@
 from typing import Any
 
 from statemachine.jobs.completed import remember_time
-from statemachine.model.records import Job, Run, RunState
+from statemachine.model.records import WAITING_STATES, Job, Run, RunState
 from statemachine.runs.supersede import has_moved, supersede
 from statemachine.runs.ticks.creation import has_earlier_run
 from statemachine.store.apply_context import ApplyContext
@@ -11,7 +11,6 @@ from statemachine.store.job_health import read_stats
 from statemachine.store.keys import run_id_of
 
 _HELD = (RunState.CLAIMED, RunState.RUNNING)
-_WAITING = (RunState.SCHEDULED, RunState.QUEUED, RunState.RETRYING)
 
 
 def _run_of(ctx: ApplyContext, job: Job) -> Run | None:
@@ -58,7 +57,7 @@ def leave_old_time(ctx: ApplyContext, before: Job, job: Job) -> None:
     if before.run_at_ms in (None, job.run_at_ms):
         return
     run = _run_of(ctx, before)
-    if run is not None and run.state in _WAITING and has_moved(ctx, job, run):
+    if run is not None and run.state in WAITING_STATES and has_moved(ctx, job, run):
         supersede(ctx, run)
     elif may_have_started(ctx, before) and (run is None or run.state is not RunState.CLAIMED):
         remember_time(ctx, before)

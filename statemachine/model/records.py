@@ -48,6 +48,7 @@ class RunState(StrEnum):
     SKIPPED = "skipped"
 
 
+WAITING_STATES = frozenset({RunState.SCHEDULED, RunState.QUEUED, RunState.RETRYING})
 FINAL_STATES = frozenset({RunState.SUCCEEDED, RunState.DEAD, RunState.CANCELLED, RunState.SKIPPED})
 
 

@@ -73,7 +73,7 @@ class TaskAlert(NamedTuple):
 
 
 class Task(Record, frozen=True, kw_only=True):
-    """The limit and the counts of a task. It is stored while it is declared, paused, or has a job or a run."""
+    """The limit and the counts of a task. It is stored while it is in use."""
 
     is_declared: bool = False
     max_concurrent: int | None = None
@@ -97,6 +97,11 @@ class Task(Record, frozen=True, kw_only=True):
     last_success_ms: Annotated[int | None, OMIT_DEFAULT] = None
     last_failure: Annotated[JobError | None, OMIT_DEFAULT] = None
     alert: Annotated[TaskAlert | None, OMIT_DEFAULT] = None
+
+    @property
+    def is_in_use(self) -> bool:
+        has_work = self.jobs + self.queued + self.running > 0
+        return has_work or self.is_declared or self.paused_ms is not None
 
     @property
     def room(self) -> int:

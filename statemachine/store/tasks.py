@@ -81,7 +81,8 @@ class QueueRow(NamedTuple):
     @classmethod
     def of(cls, key: bytes) -> QueueRow:
         rest = key.split(SEPARATOR, 3)[3]
-        task, queue = key[: -len(rest)], DEFAULT_QUEUE
+        task = key[: -len(rest)]
+        queue = DEFAULT_QUEUE
         if rest.startswith(_NAMED_QUEUE):
             name, _, rest = rest[1:].partition(SEPARATOR)
             queue = name.decode()
@@ -137,7 +138,7 @@ class Tasks:
     def flush(self) -> tuple[bytes, ...]:
         """Write the changed tasks. Return the keys of those that have queued runs and room for one."""
         for key, task in sorted(self.changed.items()):
-            if task.is_declared or task.paused_ms is not None or task.jobs or task.queued or task.running:
+            if task.is_in_use:
                 self._transaction.put(key, encode(task), db=self._tables.tasks)
             else:
                 self._transaction.delete(key, db=self._tables.tasks)

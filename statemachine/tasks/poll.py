@@ -158,7 +158,9 @@ def _pull(ctx: ApplyContext, key: bytes, command: PollTasks) -> Iterator[PulledR
     """Start due runs of the worker's tasks, up to its capacity, and then those that it may take ahead."""
     if not (command.capacity or command.ahead) or ctx.scheduling.pause is not None:
         return
-    team, room, bytes_left = command.team, command.capacity + command.ahead, POLL_ARGS_BYTES_MAX
+    team = command.team
+    room = command.capacity + command.ahead
+    bytes_left = POLL_ARGS_BYTES_MAX
     for row in _due_rows(ctx, team, [task_key(key, name) for name in command.tasks], command.queues):
         ctx.subject = row.run_id
         ctx.items += 1
@@ -178,8 +180,9 @@ def _pull(ctx: ApplyContext, key: bytes, command: PollTasks) -> Iterator[PulledR
 def _may_wait_in_worker(ctx: ApplyContext, command: PollTasks, job: Job, run: Run) -> bool:
     """Return whether a run can be taken before it has a slot: it fills no limit, and losing it costs only time."""
     assert isinstance(job.target, TaskTarget)
-    team, task = ctx.team_record(run.team), ctx.tasks[task_key_of(run)]
-    is_limited = job.group is not None or task.max_concurrent is not None or (team is not None and team.max_concurrent)
+    team = ctx.team_record(run.team)
+    limits = job.group, ctx.tasks[task_key_of(run)].max_concurrent, team and team.max_concurrent
+    is_limited = any(limits)
     has_deadline = job.start_deadline_s is not None or job.run_timeout_s is not None
     is_fragile = run.delivery == "at_most_once" or run.losses > 0 or has_deadline
     return job.target.task in command.quick_tasks and not is_limited and not is_fragile

@@ -113,7 +113,8 @@ class OutboxSender(CommitSender):
         """Return the entries of each of these jobs, unless another process is sending them."""
         entries = _entries().filter(application=self.jobs.application, job_name__in=job_names)
         oldest = list(entries.values("job_name").annotate(oldest=Min("id")).values_list("oldest", flat=True))
-        claim, now_s = secrets.token_hex(16), time.time()
+        claim = secrets.token_hex(16)
+        now_s = time.time()
         free = _entries().filter(id__in=oldest, claimed_until_s__lt=now_s)
         free.update(claim=claim, claimed_until_s=now_s + self.jobs.deadline_s + CLAIM_S)
         names = list(_entries().filter(id__in=oldest, claim=claim).values_list("job_name", flat=True))
@@ -141,7 +142,8 @@ class OutboxSender(CommitSender):
 
     def _set_aside(self, claimed: Sequence[_Claimed], error: ClientError) -> None:
         """Keep refused entries, because a token or a quota can be repaired. Only an invalid one can never be sent."""
-        entries, last = _entries_of(claimed), claimed[0].entries[-1]
+        entries = _entries_of(claimed)
+        last = claimed[0].entries[-1]
         if isinstance(error, Invalid) and len(claimed) > 1:
             for one in claimed:
                 self._send([one], has_caller=False)

@@ -16,7 +16,8 @@ from horae_sdk.tasks.times import seconds_of
 
 QUEUE_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
 _TYPES = get_type_hints(TaskOptions)
-_LIMITS = LIMITS | {"max_concurrent": (1, 1_000_000)}  # It limits the task, and is not the job field.
+TASK_CONCURRENCY_MAX = 1_000_000
+_LIMITS = LIMITS | {"max_concurrent": (1, TASK_CONCURRENCY_MAX)}  # It limits the task, and is not the job field.
 _DAY_S = 86_400
 
 

@@ -71,7 +71,8 @@ def is_temporary(error: ClientError) -> bool:
 
 def _heartbeats(attempts: Iterable[Attempt]) -> list[dict[str, Any]]:
     """Output that does not fit into this request goes with a later one."""
-    beats, length_left = [], HEARTBEAT_OUTPUT_LENGTH_MAX
+    beats = []
+    length_left = HEARTBEAT_OUTPUT_LENGTH_MAX
     for attempt in attempts:
         beats.append(attempt.heartbeat(length_left))
         length_left -= len(beats[-1].get("output", ""))
@@ -204,8 +205,9 @@ class Supervisor:
         self._notify()
 
     async def _work(self, attempt: Attempt) -> None:
-        is_suspect, started_s = attempt.assignment["is_suspect"], time.monotonic()
-        self._finish(attempt, await (self._run_suspect(attempt) if is_suspect else attempt.run()))
+        started_s = time.monotonic()
+        running = self._run_suspect(attempt) if attempt.assignment["is_suspect"] else attempt.run()
+        self._finish(attempt, await running)
         self._ahead.note_end(attempt.assignment["task"], time.monotonic() - started_s)
         await self._offer(attempt.slot)
 

@@ -1,4 +1,4 @@
-"""What the events of a pod say about its start."""
+"""Tests for the obstacle that is read from a pod's events."""
 
 import pytest
 

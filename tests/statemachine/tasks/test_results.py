@@ -1,4 +1,4 @@
-"""What a task's record keeps of its calls: the pause, the rates and the one alert."""
+"""Tests for a task's pause, rates and alert."""
 
 from itertools import count
 

@@ -1,4 +1,4 @@
-"""What a new time, or the same time again, makes of a key's runs."""
+"""Tests for the runs of a key that is scheduled again, for a new time or the same one."""
 
 from asyncio import sleep
 
