@@ -5,7 +5,6 @@ import json
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -19,9 +18,10 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.core.management.base import SystemCheckError
 from django.db import connections
-from django.db.transaction import atomic, on_commit
+from django.db.transaction import atomic
 
-from horae_sdk import Invalid
+from horae_sdk import Invalid, Unreachable
+from horae_sdk.tasks import Task
 from tests.support.applications import Nodes, copy_example, eventually, running_nodes
 from tests.support.ports import free_port
 
@@ -128,7 +128,6 @@ def test_a_due_call_that_its_transaction_cancels_or_moves_never_starts(app: Any)
     with atomic():
         for key in ("dropped", "put off", "replaced"):
             app.connect.schedule(key, "0s")
-        on_commit(lambda: time.sleep(0.5))
         app.connect.cancel("dropped")
         app.connect.reschedule("dropped", "0s")
         app.connect.reschedule("put off", later)
@@ -245,3 +244,18 @@ def test_writes_outlast_an_outage_in_order(app: Any, nodes: Nodes, monkeypatch: 
     eventually(lambda: not outbox())
     assert (app.connect.get("moved").at, app.connect.get("cancelled")) == (later, None)
     eventually(lambda: all(app.connect.status(key).state == "succeeded" for key in keys))
+
+
+def test_without_the_outbox_a_commit_raises_if_horae_is_unreachable(app: Any, nodes: Nodes) -> None:
+    [node] = nodes.cluster.urls
+    sender = import_module("horae_sdk.django.transactions").CommitSender(app.tasks.jobs)
+    task = Task(app.connect.function, "connect", {}, app.tasks.jobs, sender)
+    nodes.cluster.pause(node)
+    try:
+        with pytest.raises(Unreachable, match="has committed"), atomic():
+            connections["default"].cursor().execute("CREATE TABLE orders (id)")
+            task.schedule("lost", "1h")
+    finally:
+        nodes.cluster.resume(node)
+    assert "orders" in connections["default"].introspection.table_names()
+    assert not outbox()

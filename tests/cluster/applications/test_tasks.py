@@ -6,6 +6,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ import yaml
 
 from horae_sdk import Client, Invalid, NotFound, Unreachable
 from horae_sdk.tasks import DoNotRetry, Status, Task, Tasks, attempts, current_run
+from node.service.tasks.polls import SUSPECT_LOSSES
 from tests.support import worker_tasks
 from tests.support.applications import Nodes, eventually, running_nodes, working
 from tests.support.examples import example_file
@@ -279,3 +281,31 @@ def test_the_log_of_a_running_task_is_readable(nodes: Nodes, application: Applic
     (tmp_path / "end").touch()
     assert reaches(wait_for, key, "succeeded").output == f"waiting for {tmp_path}/end\ncleaned up\n"
     nodes.kill("talking")
+
+
+def test_a_worker_runs_one_suspect_at_a_time(tasks: Tasks) -> None:
+    started, go_on = [], threading.Event()
+
+    @tasks.task(max_retries=0)
+    def heavy() -> None:
+        started.append(current_run().key)
+        go_on.wait(30)
+
+    keys = heavy.enqueue_many([{}, {}])
+    eventually(lambda: all(heavy.status(key).run for key in keys))
+    poll = partial(tasks.jobs.client.poll_tasks, tasks.jobs.application)
+    crashing = {"worker": "crashing", "tasks": ["heavy"]}
+    for sequence in range(1, SUSPECT_LOSSES + 1):
+        runs = poll(crashing | {"capacity": 2, "sequence": sequence})["runs"]
+        lost = [{"run_id": run["run_id"], "fence_token": run["fence_token"], "outcome": "lost"} for run in runs]
+        assert len(lost) == 2
+        poll(crashing | {"results": lost})
+
+    with working(tasks, grace_s=10):
+        [first] = eventually(lambda: started[:])
+        [second] = set(keys) - {first}
+        eventually(lambda: "another task" in heavy.status(second).error)
+        assert started == [first]
+        go_on.set()
+        reaches(heavy, second, "succeeded")
+    assert started == [first, second]

@@ -95,6 +95,7 @@ def test_the_demo_suggests_steps_that_work_and_leaves_nothing_behind(tmp_path: P
         demo.communicate(timeout=READY_S)
     assert demo.returncode == 0
     assert "--timeout 2s" in explained.stdout, explained.stderr
+    assert "send_receipt" in explained.stdout
     [to_kill] = re.findall(r"kill -9 (\d+)", shown)
     assert f"pid {to_kill}  API {address}\n" not in shown
     pids = [int(pid) for pid in re.findall(r"^n[123]  pid (\d+)  API http://127.0.0.1:\d+$", shown, re.MULTILINE)]
