@@ -109,7 +109,10 @@ export function showJob(page) {
       scheduleRefresh();
       scheduleStatsLoad();
     },
-    onGap: refresh,
+    onGap: () => {
+      refresh();
+      scheduleStatsLoad();
+    },
   });
   everySecond(() => refreshCountdowns(cards), page.signal);
   loadWithStatus();
