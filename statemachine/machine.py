@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from statemachine.access.audit import audited, note_action
 from statemachine.access.secrets import delete_secret, put_secret, reencrypt_secrets
 from statemachine.access.teams import delete_team, put_team
-from statemachine.access.tokens import create_token, revoke_token
+from statemachine.access.tokens import create_token, revoke_token, use_join_token
 from statemachine.cluster.backups import claim_backup, forget_backups, report_backup
 from statemachine.cluster.buckets import assign_buckets
 from statemachine.cluster.integrity import clear_alarm, forget_replicas, raise_alarm
@@ -172,6 +172,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.Reschedule: reschedule,
     c.CreateToken: create_token,
     c.RevokeToken: revoke_token,
+    c.UseJoinToken: use_join_token,
     c.PutSecret: put_secret,
     c.ReencryptSecrets: reencrypt_secrets,
     c.DeleteSecret: delete_secret,

@@ -182,7 +182,7 @@ def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
             return _secret(ctx, command.secret.team, command.secret.name)
         case c.DeleteSecret():
             return _secret(ctx, command.team, command.name)
-        case c.ClearAlarm():
+        case c.ClearAlarm() | c.UseJoinToken():
             return _Subject(command.node)
         case c.PauseCluster() | c.ResumeCluster() | c.AcceptClock() | c.CreateJobs():
             return _Subject()

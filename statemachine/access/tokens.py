@@ -1,6 +1,6 @@
 """Create and revoke API tokens. The HTTP API enforces their roles."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import islice
 
 import msgspec
@@ -18,9 +18,9 @@ from statemachine.model.limits import (
     TOKEN_ID_LENGTH_MAX,
     TOKENS_MAX,
 )
-from statemachine.model.records import LOGIN_ID_PREFIX, Token
+from statemachine.model.records import LOGIN_ID_PREFIX, JoinedNode, Token
 from statemachine.protocol.codec import decode_token, encode
-from statemachine.protocol.commands import CreateToken, RevokeToken, TokenReply
+from statemachine.protocol.commands import CreateToken, RevokeToken, TokenReply, UseJoinToken
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import pair_key, pair_prefix
 from statemachine.store.usage import add_to_count, count_of
@@ -62,6 +62,29 @@ def revoke_token(ctx: ApplyContext, command: RevokeToken) -> TokenReply:
     return TokenReply()
 
 
+def use_join_token(ctx: ApplyContext, command: UseJoinToken) -> TokenReply:
+    """Count one use of a join token. A repeat counts too, because anybody can claim to be the same machine."""
+    token = find_token(ctx, command.token_id)
+    if token is None or token.has_expired(ctx.now_ms):
+        return TokenReply(code="unknown_token")
+    if len(token.joined) >= token.joins_max:
+        return TokenReply(code="token_used_up")
+    if any(other.node == command.node and other.raft != command.raft for other in _recently_joined(ctx)):
+        return TokenReply(code="node_id_taken")
+    joined = (*token.joined, JoinedNode(node=command.node, raft=command.raft))
+    stored = msgspec.structs.replace(token, joined=joined)
+    ctx.transaction.put(token.token_id.encode(), encode(stored), db=ctx.tables.tokens)
+    return TokenReply()
+
+
+def _recently_joined(ctx: ApplyContext) -> Iterator[JoinedNode]:
+    """Yield the nodes of the valid join tokens. Machines that join at the same time choose the same free ID."""
+    for _, value in ctx.transaction.rows(b"", db=ctx.tables.tokens):
+        token = decode_token(value)
+        if not token.has_expired(ctx.now_ms):
+            yield from token.joined
+
+
 def _delete(ctx: ApplyContext, token: Token) -> None:
     add_to_count(ctx.transaction, ctx.tables.token_counts, _owner(token), -1)
     ctx.transaction.delete(token.token_id.encode(), db=ctx.tables.tokens)
@@ -72,7 +95,7 @@ def _prune_logins(ctx: ApplyContext, person: str) -> None:
     """Delete some expired login tokens, and the person's oldest if there is no room for another."""
     oldest = islice(ctx.transaction.rows(LOGIN_ID_PREFIX.encode(), db=ctx.tables.tokens), LOGINS_PRUNE_MAX)
     for token in [decode_token(value) for _, value in oldest]:
-        if token.expires_ms is not None and token.expires_ms <= ctx.now_ms:
+        if token.has_expired(ctx.now_ms):
             _delete(ctx, token)
     own = [token_id for _, token_id in ctx.transaction.rows(_logins_prefix(person), db=ctx.tables.token_names)]
     if len(own) >= PERSON_LOGINS_MAX:

@@ -924,14 +924,21 @@ class AuditEntry(Record, frozen=True, kw_only=True):
 Role = Literal["viewer", "operator", "editor", "admin"]
 ROLES: tuple[Role, ...] = get_args(Role)
 """Roles in order of privilege. Each includes the permissions of the previous ones."""
-TokenRole = Literal["viewer", "operator", "editor", "admin", "worker"]
-"""A worker token connects stateless workers, and grants nothing in the API."""
+TokenRole = Literal["viewer", "operator", "editor", "admin", "worker", "join"]
+"""A worker token connects stateless workers, and a join token admits new members. They grant nothing in the API."""
 ALL_TEAMS = "*"
 """The team of a cluster-wide role, in a mapping of teams to roles."""
 LOGIN_ID_PREFIX = "sso-"
 """The start of a login token's ID. A ULID follows, so these tokens are stored together, oldest first."""
 ANONYMOUS = "anonymous"
 """The caller id of requests to a cluster that requires no tokens."""
+
+
+class JoinedNode(Record, frozen=True, kw_only=True):
+    """A node that a join token has admitted, and its Raft address."""
+
+    node: str
+    raft: str
 
 
 class Token(Record, frozen=True, kw_only=True):
@@ -957,9 +964,15 @@ class Token(Record, frozen=True, kw_only=True):
     """For a login token, the role in each team. It replaces `role` and `team`."""
     owner_key: Annotated[str | None, OMIT_DEFAULT] = None
     """The key of an API token's owner, if `token_id` does not contain it (node/service/core/token_owners.py)."""
+    joins_max: Annotated[int, OMIT_DEFAULT] = 0
+    """The number of times that a join token can be used."""
+    joined: Annotated[tuple[JoinedNode, ...], OMIT_DEFAULT] = ()
+
+    def has_expired(self, now_ms: int) -> bool:
+        return self.expires_ms is not None and self.expires_ms <= now_ms
 
     def admits_workers(self, now_ms: int) -> bool:
-        return self.role == "worker" and (self.expires_ms is None or now_ms < self.expires_ms)
+        return self.role == "worker" and not self.has_expired(now_ms)
 
 
 class Secret(Record, frozen=True, kw_only=True):

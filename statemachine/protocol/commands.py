@@ -990,8 +990,16 @@ class RevokeToken(Command, frozen=True, kw_only=True, tag="revoke_token"):
     team: str | None = None
 
 
+class UseJoinToken(Command, frozen=True, kw_only=True, tag="use_join_token"):
+    """Record that a join token has admitted a node with the Raft address `raft`."""
+
+    token_id: Annotated[str, Meta(min_length=1, max_length=TOKEN_ID_LENGTH_MAX)]
+    node: NodeId
+    raft: Address
+
+
 class TokenReply(Reply, frozen=True, kw_only=True, tag="token"):
-    """code: ok | unknown_token | token_name_taken | tokens_limit."""
+    """code: ok | unknown_token | token_name_taken | tokens_limit | token_used_up | node_id_taken."""
 
 
 class PutSecret(Command, frozen=True, kw_only=True, tag="put_secret"):
@@ -1243,6 +1251,7 @@ AuditedCommand = (
     | DeleteApplication
     | CreateToken
     | RevokeToken
+    | UseJoinToken
     | PutSecret
     | DeleteSecret
     | ClearAlarm
@@ -1314,6 +1323,7 @@ AnyCommand = (
     | Reschedule
     | CreateToken
     | RevokeToken
+    | UseJoinToken
     | PutSecret
     | DeleteSecret
     | ClearAlarm
@@ -1402,6 +1412,8 @@ ERROR_CODES = {
     "target_not_granted": "the team may not use this target type",
     "unknown_token": "no such token, or it is revoked",
     "token_name_taken": "another token has this name",
+    "token_used_up": "the join token has admitted all its nodes",
+    "node_id_taken": "another machine has joined with this node ID",
     "tokens_limit": "the token limit is reached",
     "unknown_secret": "the team has no secret of this name",
     "secrets_limit": "the secret limit is reached",

@@ -88,6 +88,10 @@ def test_each_command_records_its_subject(driver: Driver) -> None:
         (c.DeleteCalendar(**now, name="x"), ("delete_calendar", "x", None, None, 1, None, "ok")),
         (c.CreateToken(**now, token=token), ("create_token", "T", "ci", "t", None, None, "ok")),
         (c.RevokeToken(**now, token_id="T"), ("revoke_token", "T", "ci", "t", None, None, "ok")),
+        (
+            c.UseJoinToken(**now, token_id="T", node="n2", raft="b:1"),
+            ("use_join_token", "n2", None, None, None, None, "unknown_token"),
+        ),
         (c.RevokeToken(**now, token_id="T"), ("revoke_token", "T", None, None, None, None, "unknown_token")),
         (
             c.PutSecret(**now, secret=Secret(team="t", name="k", sealed=b"s"), expected_version=0),

@@ -270,6 +270,7 @@ _PARSERS = {
     "assign_buckets": _assign_buckets,
     "worker_token": lambda tag, names, fields: worker_token(*names, **fields),
     "login_token": lambda tag, names, fields: worker_token(*names, role="viewer", roles={"t": "editor"}, **fields),
+    "join_token": lambda tag, names, fields: worker_token(*names, role="join", **fields),
     "open_worker": lambda tag, names, fields: open_worker(*names, **fields),
 }
 
