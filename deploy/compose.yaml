@@ -29,7 +29,7 @@ x-member: &member
     start_period: 2m
 
 services:
-  # Writes the CA, the cluster secret and the admin token once, and gives each service only its own files.
+  # Founds the cluster once, with n1 as its only member, and gives each service its files.
   init:
     <<: *horae
     build: {context: .., dockerfile: deploy/Containerfile}
@@ -39,8 +39,24 @@ services:
     command:
       - |
         cd /volumes/admin
-        [ -e cluster ] || horae cluster init n1=n1 n2=n2 n3=n3 --dir cluster --san localhost --san 127.0.0.1 --days 3650
-        for node in n1 n2 n3; do [ -e ../$$node/horae.toml ] || cp cluster/$$node/* ../$$node; done
+        if [ ! -e cluster/secret ]; then
+            horae cluster init n1=n1 --members 1 --dir cluster --data-dir /volumes/n1/data
+            chown -R horae: /volumes/n1/data
+        fi
+        for node in n1 n2 n3; do
+            [ ! -e ../$$node/horae.toml ] || continue
+            cp cluster/secret cluster/ca.pem cluster/ca.key ../$$node
+            cat >../$$node/horae.toml <<END
+        node_id = "$$node"
+        data_dir = "data"
+        http = "0.0.0.0:8101"
+        raft = "0.0.0.0:7101"
+        peers = { n1 = "n1:7101", n2 = "n2:7101", n3 = "n3:7101" }
+        cluster_secret_file = "secret"
+        tls_ca = "ca.pem"
+        tls_ca_key = "ca.key"
+        END
+        done
         cp cluster/ca.pem ../worker
         chown horae: /volumes/* /volumes/*/* cluster/*
     volumes: [admin:/volumes/admin, n1:/volumes/n1, n2:/volumes/n2, n3:/volumes/n3, worker:/volumes/worker]
@@ -58,7 +74,7 @@ services:
     ports: [127.0.0.1:8103:8101]
     volumes: [n3:/var/lib/horae]
 
-  # Creates the worker's token once. Only a running cluster can issue it.
+  # Adds the other members and creates the worker's token, once. Both need a running cluster.
   worker-token:
     <<: *horae
     depends_on:
@@ -70,8 +86,11 @@ services:
       - |
         [ ! -s /worker/token ] || exit 0
         umask 077
-        export HORAE_TOKEN=$$(horae token bootstrap --cluster-secret-file /admin/cluster/secret)
-        created=$$(horae token create "worker-$$HOSTNAME" --role worker -o json)
+        admin() { HORAE_TOKEN=$$(horae token bootstrap --cluster-secret-file /admin/cluster/secret) horae "$$@"; }
+        for node in n2 n3; do
+            until admin cluster add $$node --raft $$node:7101; do sleep 1; done
+        done
+        created=$$(admin token create "worker-$$HOSTNAME" --role worker -o json)
         echo "$$created" | sed -n 's/.*"token": "\(.*\)".*/\1/p' >/worker/token
     environment: &client
       HORAE_URL: https://n1:8101,https://n2:8101,https://n3:8101

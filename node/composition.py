@@ -1,6 +1,6 @@
 """Assemble a node from its runtime and its API services."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING
@@ -17,6 +17,7 @@ from node.base.encryption import SecretCipher
 from node.base.right_of_way import RightOfWay
 from node.base.s3 import S3Store
 from node.base.ulid import UlidSource
+from node.interface.joining import NodeFiles
 from node.leader.delivery import Delivery, Sender
 from node.leader.log_tails import LogTails
 from node.runlogs.store import RunLogs
@@ -26,6 +27,7 @@ from node.service.audit import Audit
 from node.service.backfills import Backfills
 from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
 from node.service.calendars import Calendars
+from node.service.cluster.admissions import Admissions
 from node.service.cluster.archive import Archive
 from node.service.cluster.diagnosis import Diagnosis
 from node.service.cluster.pause import Pause
@@ -82,6 +84,8 @@ class NodeDependencies:
     cpu_waits: CpuWaits = tuple
     tracer: AttemptTracer | None = None
     backups: BackupSchedule | None = None
+    node_files: Callable[[], NodeFiles] | None = None
+    """Returns what a joining node gets. None if this node lacks the CA's key."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -197,6 +201,7 @@ def compose(
         archive=archive,
         workers=runtime.gateway,
         cluster=cluster,
+        admissions=Admissions(shared, deps.node_files),
         diagnosis=Diagnosis(
             shared,
             cluster=cluster,

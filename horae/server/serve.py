@@ -41,6 +41,7 @@ from horae.server.execution import (
     open_executors,
     set_up_process,
 )
+from horae.server.joining import MembershipRequest, node_files
 from horae.server.local_workers import LocalWorkers
 from horae.server.raft_process import OnUpgrade, check_halted, command_line, start_raft_process
 from horae.server.rebuild import DamageHandler, DatabaseDamaged, record_alarms, wait_for_rebuild
@@ -200,6 +201,10 @@ async def _serve(
         # The probe shares the API's client, and so keeps the members' addresses resolved for forwarded requests.
         api_probe = ApiProbe(app[PEERS], node.service.cluster.node_addresses)
         node.runtime.add_loop("diagnosis", api_probe.run)
+        membership = MembershipRequest(
+            settings=settings, log=log, cluster=node.service.cluster, peers=app[PEERS], keys=keys, clock=SystemClock()
+        )
+        node.runtime.add_loop("membership", membership.run)
         node.runtime.conditions.add(lambda: [*api_probe.findings, *tls.expiry.findings(settings.node_id)])
         await stack.enter_async_context(serving(app, listening, close_s=API_CLOSE_S, tls=tls.listener))
         await _start_grpc(stack, settings, app, tls)
@@ -349,6 +354,7 @@ def _compose(
     cpu_waits: CpuWaits,
 ) -> Node:
     log_store, bucket = _log_store(settings), _archive_bucket(settings)
+    own = tls.own
     dependencies = NodeDependencies(
         log=log,
         reader=reader,
@@ -364,6 +370,7 @@ def _compose(
         cpu_waits=cpu_waits,
         tracer=tracer,
         backups=_backup_schedule(settings),
+        node_files=None if own is None else lambda: node_files(settings, own.authority),
     )
     load_all_zones()
     identity = Identity(

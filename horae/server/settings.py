@@ -41,6 +41,8 @@ from raftlog.transport.tls import RaftTlsFiles
 from statemachine.model.records import Token
 
 FIRST_TOKEN_DIGEST = re.compile(r"([0-9A-Z]{26}):([0-9a-f]{64})")
+CERTIFICATE_HOST = re.compile(r"(\*\.)?[\w.-]{1,253}|[0-9a-fA-F.]*:[0-9a-fA-F.]*:[0-9a-fA-F:.]*", re.ASCII)
+OWN_CERTIFICATE_NAME = "node.pem"
 _default_map_bytes = cache(map_bytes_for)
 
 
@@ -71,6 +73,9 @@ class ServeSettings(ExecutionSettings):
     tls_cert: Path | None = None
     tls_key: Path | None = None
     tls_ca: Path | None = None
+    tls_ca_key: Path | None = None
+    tls_names: str = ""
+    tls_days: float = 365
     raft_tls_cert: Path | None = None
     raft_tls_key: Path | None = None
     raft_tls_ca: Path | None = None
@@ -167,7 +172,7 @@ class ServeSettings(ExecutionSettings):
             return None
         match = FIRST_TOKEN_DIGEST.fullmatch(self.first_token_digest)
         if match is None:
-            raise ConfigError("first-token-digest: must be ID:SHA256, as written by `horae cluster init`")
+            raise ConfigError("first-token-digest: must be the token's ID, a colon and the token's SHA-256 in hex")
         return Token(token_id=match[1], name="admin", role="admin", digest=bytes.fromhex(match[2]), created_ms=0)
 
     def validate(self) -> None:
@@ -198,10 +203,31 @@ class ServeSettings(ExecutionSettings):
 
     @property
     def has_tls(self) -> bool:
-        return self.tls_cert is not None
+        return self.api_tls_files() is not None
+
+    @property
+    def own_certificate(self) -> Path:
+        """The file in which a node with `tls_ca_key` keeps its certificate and key."""
+        return self.data_dir / OWN_CERTIFICATE_NAME
+
+    def certificate_hosts(self) -> list[str]:
+        """Return the host names and IP addresses that the node's own certificate covers. Raises ConfigError."""
+        addresses = (self.advertised_http, self.advertised_raft, self.http)
+        hosts = [split_address("http", address)[0] for address in addresses]
+        hosts += [name.strip() for name in self.tls_names.split(",") if name.strip()]
+        hosts += ["localhost", "127.0.0.1", "::1"]
+        return [host for host in dict.fromkeys(hosts) if not is_wildcard(host)]
+
+    def api_tls_files(self) -> tuple[Path, Path] | None:
+        """Return the API's certificate and key, or None if it does not use TLS."""
+        if self.tls_ca_key is not None:
+            return self.own_certificate, self.own_certificate
+        return None if self.tls_cert is None or self.tls_key is None else (self.tls_cert, self.tls_key)
 
     def raft_tls_files(self) -> RaftTlsFiles | None:
         """Return the Raft TLS files, or None if Raft TLS is off. Raises ConfigError if only some are set."""
+        if self.tls_ca is not None and self.tls_ca_key is not None:
+            return RaftTlsFiles(certificate=self.own_certificate, key=self.own_certificate, ca=self.tls_ca)
         cert, key, ca = self.raft_tls_cert, self.raft_tls_key, self.raft_tls_ca
         if cert is None and key is None and ca is None:
             return None
@@ -249,12 +275,27 @@ class ServeSettings(ExecutionSettings):
         check_raft(self.raft, has_tls=self.raft_tls_files() is not None, insecure=self.insecure)
 
     def _check_tls(self) -> None:
+        self._check_own_certificate()
         if (self.tls_cert is None) != (self.tls_key is None):
             missing, given = ("tls-cert", "tls-key") if self.tls_cert is None else ("tls-key", "tls-cert")
             raise ConfigError(f"{missing}: required when --{given} is set")
         if self.tls_ca is not None and not self.has_tls:
-            raise ConfigError("tls-ca: requires --tls-cert and --tls-key")
+            raise ConfigError("tls-ca: requires --tls-cert and --tls-key, or --tls-ca-key")
         self.raft_tls_files()
+
+    def _check_own_certificate(self) -> None:
+        if self.tls_ca_key is None:
+            if self.tls_names:
+                raise ConfigError("tls-names: requires --tls-ca-key")
+            return
+        if self.tls_ca is None:
+            raise ConfigError("tls-ca: required when --tls-ca-key is set")
+        replaced = ("tls_cert", "tls_key", "raft_tls_cert", "raft_tls_key", "raft_tls_ca")
+        if given := [name for name in replaced if getattr(self, name) is not None]:
+            raise ConfigError(f"tls-ca-key: the node then issues its own certificate; remove {', '.join(given)}")
+        for host in self.certificate_hosts():
+            if CERTIFICATE_HOST.fullmatch(host) is None:
+                raise ConfigError(f"tls-names: {host!r} is not an IP address or an ASCII host name")
 
     def _check_membership(self) -> None:
         """Check that this node is listed in `peers`."""

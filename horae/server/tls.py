@@ -3,9 +3,10 @@
 import asyncio
 import ssl
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
+from horae.server.own_certificate import OwnCertificate
 from horae.server.settings import ServeSettings
 from node.base.config import ConfigError
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
@@ -38,21 +39,28 @@ class NodeTls:
     watched: Sequence[WatchedFiles] = ()
     key_pair: Callable[[], tuple[bytes, bytes]] | None = None
     """Returns the key and certificate that `listener` uses, as PEM."""
+    own: OwnCertificate | None = None
+    """None if the operator provides the certificates."""
 
     @classmethod
     def of(cls, settings: ServeSettings, wall_ms: Callable[[], int]) -> NodeTls:
         """Load the configured files. `wall_ms` returns Unix milliseconds. Raises ConfigError for an unusable file."""
         try:
-            return cls._of(settings, CertificateExpiry(wall_ms))
+            if settings.tls_ca_key is None:
+                return cls._of(settings, CertificateExpiry(wall_ms))
+            own = OwnCertificate(settings, wall_ms)
+            expiry = CertificateExpiry(wall_ms, renewed=settings.own_certificate, overdue_s=own.overdue_s)
+            return replace(cls._of(settings, expiry), own=own)
         except TlsFilesError as error:
             raise ConfigError(str(error)) from None
 
     @classmethod
     def _of(cls, settings: ServeSettings, expiry: CertificateExpiry) -> NodeTls:
-        certificate, key, ca, raft = settings.tls_cert, settings.tls_key, settings.tls_ca, settings.raft_tls_files()
+        ca, api, raft = settings.tls_ca, settings.api_tls_files(), settings.raft_tls_files()
         watched = [] if raft is None else [_watched_raft(raft, expiry)]
-        if certificate is None or key is None:
+        if api is None:
             return cls(expiry=expiry, watched=watched)
+        certificate, key = api
         listener, peers = server_context(certificate, key), client_context(ca)
         pair = _ListenerPair(listener, certificate, key)
         watched.append(WatchedFiles((certificate, key), _loading(pair.load, {"tls-cert": certificate}, expiry)))
@@ -62,8 +70,10 @@ class NodeTls:
         return cls(expiry=expiry, listener=listener, peers=peers, watched=watched, key_pair=lambda: pair.pem)
 
     async def watch_files(self, *, every_s: float = RELOAD_PERIOD_S) -> None:
-        """Reload changed files and warn about expiring certificates until cancelled."""
+        """Renew the node's own certificate, reload changed files and warn about expiry, until cancelled."""
         while True:
+            if self.own is not None:
+                await asyncio.to_thread(self.own.renew_if_due)
             for item in self.watched:
                 item.reload()
             self.expiry.maybe_warn()

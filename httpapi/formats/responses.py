@@ -557,7 +557,7 @@ class TokenResponse(ResponseBody, frozen=True, kw_only=True):
 
     token_id: Annotated[str, doc("Token ID: the middle part of the token.")]
     name: Annotated[str, field_doc(TokenRequest, "name")]
-    role: Annotated[TokenRole, field_doc(TokenRequest, "role")]
+    role: Annotated[TokenRole, doc("Role of the token. A `join` token is from `horae cluster invite`.", "Role")]
     team: Annotated[str | None, field_doc(TokenRequest, "team")]
     tags: Annotated[dict[str, str], field_doc(TokenRequest, "tags")]
     roles: Roles

@@ -37,10 +37,11 @@ from node.interface.jobs import JobName
 from node.service.scheduler import Scheduler
 from statemachine.model.records import ROLES, Role
 
-RouteRole = Role | Literal["public", "probe", "attempt", "worker"]
+RouteRole = Role | Literal["public", "probe", "attempt", "worker", "join", "cluster-key"]
 """The minimum role, or one of these. `public`: no token needed. `probe`: public if the node is configured so, otherwise
-viewer. `attempt`: the completion token of one of the run's attempts, otherwise operator. `worker` is outside the
-order of roles, and always needs a token."""
+viewer. `attempt`: the completion token of one of the run's attempts, otherwise operator. `worker` and `join` are
+outside the order of roles. `cluster-key`: a bootstrap token. These three always need a token."""
+TOKEN_ONLY_ROLES = ("worker", "join", "cluster-key")
 
 SCHEDULER: web.AppKey[Scheduler] = web.AppKey("scheduler")
 
@@ -64,7 +65,7 @@ class Routes(list[web.RouteDef]):
         Unknown query parameters are rejected unless `ignore_query` is set. Other keywords are fields of `Operation`;
         a route without `responses` is left out of the OpenAPI document.
         """
-        if role not in (*ROLES, "public", "probe", "attempt", "worker") or not callable(scope):
+        if role not in (*ROLES, "public", "probe", "attempt", *TOKEN_ONLY_ROLES) or not callable(scope):
             raise TypeError(f"{method} {path} needs a valid role and scope")
 
         def register(handler: Handler) -> Handler:

@@ -15,7 +15,7 @@ from aiohttp.typedefs import Handler, Middleware
 
 from httpapi.formats.problem import Forbidden
 from httpapi.framework.proxy import client_address
-from httpapi.framework.routing import RouteRole, endpoint_of
+from httpapi.framework.routing import TOKEN_ONLY_ROLES, RouteRole, endpoint_of
 from httpapi.sso.sign_on import SIGN_ON, session_token
 from node.interface.access import CALLER, CLUSTER_KEY, Caller
 from node.interface.errors import HoraeError, Unauthorized, Unavailable
@@ -117,7 +117,7 @@ async def _authorize(request: web.Request, scheduler: Scheduler, access: Access)
     role, address = _route_role(request), client_address(request)
     if role == "public" or (role == "probe" and request.path.strip("/") in access.open_probes):
         return None
-    if role != "worker" and not access.requires_tokens and await _is_anonymous(request, scheduler):
+    if role not in TOKEN_ONLY_ROLES and not access.requires_tokens and await _is_anonymous(request, scheduler):
         request[_RECHECK] = partial(_check_still_open, scheduler)
         return Caller(caller_id=ANONYMOUS, name=ANONYMOUS, role="admin", address=address)
     token = _bearer_token(request)
@@ -144,6 +144,10 @@ def acting_as(role: RouteRole) -> Iterator[None]:
 
 
 def _with_role(caller: Caller, role: RouteRole) -> Caller:
+    if role == "cluster-key":
+        if caller.caller_id != CLUSTER_KEY:
+            raise Forbidden("This operation needs a token from the cluster secret (cluster-key). Run it on a member.")
+        return caller
     minimum: TokenRole = "operator" if role == "attempt" else "viewer" if role in ("probe", "public") else role
     if caller.roles:
         caller = caller.limited_to(minimum)

@@ -39,6 +39,7 @@ from httpapi.framework.scopes import visible_status
 from node.base.worker_protocol import CONNECT_PATH
 from node.interface.access import CALLER
 from node.interface.errors import Malformed, NotFound, Unavailable
+from node.interface.joining import INVITE_PATH, JOIN_PATH, InviteRequest, JoinRequest
 from node.interface.paging import Consistency
 from node.interface.responses import ClusterResumedResponse, NodeResponse
 from node.service.scheduler import Scheduler
@@ -241,6 +242,20 @@ async def remove_member(api: Scheduler, request: web.Request, node: Annotated[st
     if leader != own:
         return await _forward_to_leader(api, request, leader)
     return json_response({"members": await api.cluster.remove_member(node)})
+
+
+@route("POST", INVITE_PATH, role="cluster-key", scope=scopes.all_teams)
+async def invite(api: Scheduler, body: InviteRequest) -> web.Response:
+    """Create a join token. An admin token is not enough, because the join token obtains the cluster's keys."""
+    return json_response(await api.admissions.invite(body))
+
+
+@route("POST", JOIN_PATH, role="join", scope=scopes.all_teams)
+async def join(api: Scheduler, body: JoinRequest) -> web.Response:
+    """Admit a machine. The protocol is internal (node/interface/joining.py)."""
+    caller = CALLER.get()
+    assert caller is not None, "the route requires a role"
+    return json_response(await api.admissions.admit(caller.caller_id, body))
 
 
 @route(

@@ -1,6 +1,6 @@
 """Create and verify API tokens, bootstrap tokens and completion tokens.
 
-    hor_ID_SECRET              API token: 256 random bits. The state stores its id and a digest.
+    hor_ID_SECRET_CLUSTER      API token: 256 random bits and the issuing cluster's ID. The state stores a digest.
     hor_cluster_EXPIRY_MAC     Bootstrap token: signed with the cluster secret, valid for minutes, not stored.
     hrc_FENCE_MAC              Completion token: lets a target report on one attempt. Any node can verify it.
 
@@ -27,6 +27,8 @@ CLUSTER_TOKEN_S_MAX = 900
 """Longest accepted remaining lifetime. Exceeds CLUSTER_TOKEN_S to allow for clock skew."""
 _BOOTSTRAP = b"horae api admission"
 _COMPLETION = b"horae run completion"
+_JOIN = b"horae node admission"
+_ISSUER = re.compile(r"[\w-]{43}_([0-9a-f]{16})", re.ASCII)
 _FENCE = re.compile(r"[0-9]{1,15}", re.ASCII)
 
 
@@ -36,11 +38,28 @@ class ParsedToken(NamedTuple):
     token_id: str
     secret: str
 
+    @property
+    def cluster_id(self) -> str | None:
+        """The ID of the cluster that issued the token, or None if the token does not say."""
+        found = _ISSUER.fullmatch(self.secret)
+        return None if found is None else found[1]
 
-def new_token(token_id: str, random_bytes: bytes) -> str:
+
+def new_token(token_id: str, random_bytes: bytes, cluster_id: str) -> str:
     """Return the text of a new API token. `random_bytes` must be SECRET_BYTES from a secure source."""
     assert len(random_bytes) == SECRET_BYTES
-    return f"{PREFIX}_{token_id}_{base64.urlsafe_b64encode(random_bytes).decode().rstrip('=')}"
+    secret = base64.urlsafe_b64encode(random_bytes).decode().rstrip("=")
+    return f"{PREFIX}_{token_id}_{secret}_{cluster_id}"
+
+
+def join_token(cluster_secret: bytes, token_id: str, cluster_id: str) -> str:
+    """Return the text of a join token.
+
+    It is derived from the cluster secret, so that a holder of a leaked secret cannot store a token that obtains the
+    next one.
+    """
+    key = hmac.digest(cluster_secret, _JOIN, "sha256")
+    return new_token(token_id, hmac.digest(key, token_id.encode(), "sha256"), cluster_id)
 
 
 def parse_token(text: str) -> ParsedToken | None:

@@ -25,6 +25,7 @@ Component = Literal[
     "archive",
     "gateway",
     "diagnosis",
+    "membership",
 ]
 
 RESTART_DELAY_S = 5.0

@@ -52,7 +52,7 @@ class Caller:
 
     def limited_to(self, minimum: TokenRole) -> Caller:
         """Return this caller in only those teams of `roles` in which it has the minimum role, if there are any."""
-        enough = () if minimum == "worker" else ROLES[ROLES.index(minimum) :]
+        enough = ROLES[ROLES.index(minimum) :] if minimum in ROLES else ()
         if not (teams := tuple(team for team, role in self.roles.items() if role in enough)):
             return self
         if ALL_TEAMS in teams:
@@ -66,10 +66,10 @@ class Caller:
         return ", ".join(parts) or self.role
 
     def may(self, role: TokenRole) -> bool:
-        """Return whether the caller has at least this role. The role `worker` is outside that order."""
-        if role == "worker" or self.role == "worker":
-            return role == self.role
-        return ROLES.index(self.role) >= ROLES.index(role)
+        """Return whether the caller has at least this role. `worker` and `join` are outside that order."""
+        if role in ROLES and self.role in ROLES:
+            return ROLES.index(self.role) >= ROLES.index(role)
+        return role == self.role
 
 
 CALLER: ContextVar[Caller | None] = ContextVar("caller", default=None)

@@ -6,6 +6,7 @@ from node.gateway.gateway import Gateway
 from node.service.audit import Audit
 from node.service.backfills import Backfills
 from node.service.calendars import Calendars
+from node.service.cluster.admissions import Admissions
 from node.service.cluster.archive import Archive
 from node.service.cluster.diagnosis import Diagnosis
 from node.service.cluster.pause import Pause
@@ -56,5 +57,6 @@ class Scheduler:
     audit: Audit
     workers: Gateway
     cluster: Cluster
+    admissions: Admissions
     archive: Archive
     diagnosis: Diagnosis

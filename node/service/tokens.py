@@ -3,12 +3,13 @@
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Annotated, Unpack
+from typing import Annotated, Literal, Unpack
 
 import msgspec
 
 from node.base.access_keys import (
     SECRET_BYTES,
+    ParsedToken,
     completion_key,
     is_cluster_token,
     new_token,
@@ -31,7 +32,6 @@ from statemachine.model.limits import DAY_S, RUN_ON_MAX, TEAM_LENGTH_MAX, TIME_M
 from statemachine.model.records import (
     LOGIN_ID_PREFIX,
     Token,
-    TokenRole,
 )
 from statemachine.protocol.commands import CreateToken, RevokeToken
 from statemachine.queries.read_view import ReadView
@@ -49,7 +49,7 @@ class TokenRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
     name: Annotated[str, doc("Unique name that identifies the token's holder.", "Name")]
     role: Annotated[
-        TokenRole,
+        Literal["viewer", "operator", "editor", "admin", "worker"],
         doc(
             "Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, "
             "redrives and backfills. `editor` changes jobs, calendars and secrets. "
@@ -106,7 +106,7 @@ class Tokens(BaseService):
         if owner_key and self._owners.is_blocked(owner_key, now_ms):
             raise Conflict(_OWNER_BLOCKED)
         token_id = self._deps.new_id() + (f"-{owner_key}" if owner_key else "")
-        text = new_token(token_id, self._deps.random_bytes(SECRET_BYTES))
+        text = self._new_text(token_id)
         token = Token(
             token_id=token_id,
             name=request.name,
@@ -133,6 +133,9 @@ class Tokens(BaseService):
                 raise Conflict(_OWNER_BLOCKED)
         return TokenCreated(token=token, text=text)
 
+    def _new_text(self, token_id: str) -> str:
+        return new_token(token_id, self._deps.random_bytes(SECRET_BYTES), self._deps.log.status.cluster_id)
+
     async def _update_owners(self, consistency: Consistency = "linearizable") -> None:
         await self._owners.refresh(await self._reads.read_index(consistency))
 
@@ -144,7 +147,7 @@ class Tokens(BaseService):
     async def create_login(self, person: Caller) -> TokenCreated:
         """Create the login token of a person whom the identity provider has authenticated. Raise Conflict."""
         now_ms, token_id = self._clock.wall_ms(), LOGIN_ID_PREFIX + self._deps.new_id()
-        text = new_token(token_id, self._deps.random_bytes(SECRET_BYTES))
+        text = self._new_text(token_id)
         token = Token(
             token_id=token_id,
             name=person.name,
@@ -243,8 +246,8 @@ class Tokens(BaseService):
             # An operator who has to accept a clock jump creates the bootstrap token with a clock that has jumped.
             if jump is not None and self._is_cluster_token(text, now_ms + jump.offset_ms):
                 return _CLUSTER_CALLER
-            raise Unauthorized("The token is invalid or has been revoked.")
-        if token.expires_ms is not None and token.expires_ms <= now_ms:
+            raise Unauthorized(self._why_invalid(parsed))
+        if token.has_expired(now_ms):
             raise Unauthorized(f"The token {token.name} has expired.")
         name = token.name
         if token.person is not None:
@@ -256,6 +259,13 @@ class Tokens(BaseService):
         return Caller(
             caller_id=token.token_id, name=name, role=token.role, team=token.team, expires_ms=token.expires_ms
         )
+
+    def _why_invalid(self, parsed: ParsedToken | None) -> str:
+        issuer = None if parsed is None else parsed.cluster_id
+        own = self._deps.log.status.cluster_id
+        if issuer in (None, own):
+            return "The token is invalid or has been revoked."
+        return f"The token is invalid here: it was issued by cluster {issuer}, and this is cluster {own}."
 
     def _is_cluster_token(self, text: str, now_ms: int) -> bool:
         return any(is_cluster_token(secret, text, now_ms / 1000) for secret in self._deps.keys.cluster_secrets())

@@ -42,23 +42,28 @@ class CertificateFile:
         first = min(certificate.not_valid_after_utc for certificate in found)
         return cls(setting=setting, path=path, expires_s=first.timestamp())
 
-    def warning(self, now_s: float) -> str | None:
-        """Return a warning if the certificate has expired, expires soon or has an unknown expiry time."""
+    def warning(self, now_s: float, before_s: float, remedy: str) -> str | None:
+        """Return a warning if the certificate expires within `before_s` or has an unknown expiry time."""
         if self.expires_s is None:
             return "cannot determine the certificate's expiry time"
         left_s = self.expires_s - now_s
-        if left_s > WARN_BEFORE_S:
+        if left_s > before_s:
             return None
         moment = datetime.fromtimestamp(self.expires_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
         verb = "expires" if left_s > 0 else "expired"
-        return f"certificate {verb} on {moment}; replace the file (no restart is needed)"
+        return f"certificate {verb} on {moment}; {remedy}"
 
 
 class CertificateExpiry:
-    """Expiry metrics and warnings for the certificates in use. `wall_ms` returns Unix milliseconds."""
+    """Expiry metrics and warnings for the certificates in use. `wall_ms` returns Unix milliseconds.
 
-    def __init__(self, wall_ms: Callable[[], int]) -> None:
+    The node renews the file `renewed` by itself, unless less than `overdue_s` of its lifetime remains.
+    """
+
+    def __init__(self, wall_ms: Callable[[], int], *, renewed: Path | None = None, overdue_s: float = 0) -> None:
         self._wall_ms = wall_ms
+        self._renewed = renewed
+        self._overdue_s = overdue_s
         self._used: dict[str, CertificateFile] = {}
         self._warned_s: dict[str, float] = {}
 
@@ -71,21 +76,27 @@ class CertificateExpiry:
         """Log each certificate's warning at most once a day."""
         now_s = self._wall_ms() / 1000
         for setting, file in self._used.items():
-            warning = file.warning(now_s)
+            warning = self._warning(file, now_s)
             if warning is not None and now_s - self._warned_s.get(setting, -WARN_EVERY_S) >= WARN_EVERY_S:
                 self._warned_s[setting] = now_s
                 logger.warning("%s %s: %s", setting, file.path, warning)
 
     def findings(self, node: str) -> Iterable[explanations.Finding]:
         """Yield a finding for each certificate that has expired or expires soon."""
-        now_s, remedy = self._wall_ms() / 1000, "See docs/runbooks/install.md#renew-certificates."
+        now_s, remedy = self._wall_ms() / 1000, "See docs/runbooks/install.md#certificates."
         for setting, file in self._used.items():
-            if file.expires_s is not None and (warning := file.warning(now_s)):
+            if file.expires_s is not None and (warning := self._warning(file, now_s)):
                 message = f"The {setting} of {node}: {warning}."
                 if file.expires_s <= now_s:
                     yield explanations.error("certificate_expired", message, remedy, node)
                 else:
                     yield explanations.warning("certificate_expiring", message, remedy, node)
+
+    def _warning(self, file: CertificateFile, now_s: float) -> str | None:
+        if file.path == self._renewed:
+            before_s = min(self._overdue_s, WARN_BEFORE_S)
+            return file.warning(now_s, before_s, "the CA expires then, or the node's log says why it cannot renew it")
+        return file.warning(now_s, WARN_BEFORE_S, "replace the file (no restart is needed)")
 
     def expiry_times_s(self) -> dict[str, float]:
         """Return the known expiry times by setting, in Unix seconds."""

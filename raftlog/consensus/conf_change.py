@@ -42,7 +42,7 @@ class ConfChanges(Snapshots):
         # Until it commits an entry of its own term, a leader may be unaware of an earlier leader's pending change.
         if not self.has_applied_own_term() or self.is_transferring():
             raise MembershipChangeBusy(f"node {self._node} is not the leader, or leadership is changing")
-        if (node in (self._pending_change[1] if self._pending_change else self._members)) == (address is not None):
+        if (self._pending_change[1] if self._pending_change else self._members).get(node) == address:
             return  # already in effect or in progress
         if self._pending_change is not None or self._has_uncommitted_change():
             raise MembershipChangeBusy("another membership change is in progress")
@@ -60,7 +60,7 @@ class ConfChanges(Snapshots):
     def _with(self, node: str, address: str) -> Members:
         if not is_members({node: address}):
             raise MembershipChangeRejected(f"invalid member {node!r} at {address!r}: expected a node ID and host:port")
-        if len(self._members) >= MEMBERS_MAX:
+        if node not in self._members and len(self._members) >= MEMBERS_MAX:
             raise MembershipChangeRejected(f"a cluster can have at most {MEMBERS_MAX} members; remove one first")
         if not self._is_caught_up(node):
             raise MembershipChangeRejected(f"node {node} has not caught up with the log; retry when it is ready")

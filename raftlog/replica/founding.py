@@ -9,8 +9,8 @@ The founder is the member with the smallest ID among those that may bootstrap. I
 ID. The stores that it saw cannot have voted before, so they may vote at once. Any other store takes the ID of the
 first leader that it hears from, and catches up before it votes (see `Joining`).
 
-The wait for later members does not help if they are down, so `horae serve` does not let a configuration file bootstrap
-a lone node. A marker file would not do, because it would be lost with the machine.
+No check here can tell a first start from the loss of every disk, or of a lone node's while later members are down. So
+`bootstrap` must be an operator's act, and `horae serve` never takes it from a configuration file.
 """
 
 import logging
@@ -138,8 +138,9 @@ class Founding:
         stores = self._initial_stores()
         if not any(store.may_found for store in stores.values()):
             return (
-                "this node has an empty data directory and is waiting for a leader; start the other members or restore "
-                "a backup, or pass --bootstrap if this is the first start of a new cluster"
+                "this node has an empty data directory and is waiting for a leader; check that its disk is mounted, "
+                "start the other members or restore a backup, or pass --bootstrap if this is the first start of a new "
+                "cluster"
             )
         missing = ", ".join(member for member in self._own.members if member not in stores)
         if not missing:

@@ -338,7 +338,8 @@ class RaftNode:
     def change_member(self, node: str, address: str | None) -> None:
         """Promote a learner to a member at `address`, or demote a member if `address` is None, in the next step.
 
-        The status shows when the change is committed. Raises MembershipChangeBusy or MembershipChangeRejected.
+        For a member, this records its new address. The status shows when the change is committed.
+        Raises MembershipChangeBusy or MembershipChangeRejected.
         """
         with self._call_guard:
             self._core.change_member(node, address)

@@ -35,10 +35,7 @@ class MembershipLog:
                 "a worker needs a different node ID and an empty directory"
             )
         if not self.members.keys() <= {*identity.members} <= {*self.members, identity.node}:
-            logger.warning(
-                "--peers differs from the stored membership (%s), which takes precedence; see `horae cluster add`",
-                ", ".join(self.members),
-            )
+            logger.info("the stored membership (%s) takes precedence over --peers", ", ".join(self.members))
 
     @property
     def members(self) -> Members:

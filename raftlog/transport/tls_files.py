@@ -27,7 +27,7 @@ class WatchedFiles:
     """
 
     def __init__(self, files: Sequence[Path], load: Callable[[], None], *, log_reloads: bool = True) -> None:
-        self._files = tuple(files)
+        self._files = tuple(dict.fromkeys(files))
         self._load = load
         self._is_logged = log_reloads
         self._stamp = self._current_stamp()  # before loading, so that a concurrent change triggers a reload

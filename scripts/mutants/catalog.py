@@ -422,7 +422,7 @@ MUTANTS: dict[str, Mutant] = {
         "httpapi.framework.scopes:may_access", "team in caller.teams", "team in caller.roles", FUZZ
     ),
     "token-never-expires": Mutant(
-        "node.service.tokens:Tokens.authenticate", "token.expires_ms <= now_ms", "False", FUZZ
+        "node.service.tokens:Tokens.authenticate", "token.has_expired(now_ms)", "False", FUZZ
     ),
     # What targets receive, and when
     "parent-ignores-dead-node-run": Mutant(

@@ -22,6 +22,7 @@ analysis = Analysis(
     datas=[
         *collect_data_files("apprise", include_py_files=True),  # Apprise finds its plugins by listing their files
         *collect_data_files("httpapi"),
+        (str(ROOT / "horae/cli/cluster/install/horae.service"), "horae/cli/cluster/install"),
         *collect_data_files("tzdata"),
         *(pair for name in ("horae", "opentelemetry-api", "opentelemetry-sdk") for pair in copy_metadata(name)),
     ],

@@ -319,7 +319,7 @@ class CallerResponse(TypedDict):
     """Token ID, `cluster-key` for a bootstrap token, or `anonymous` if the cluster needs no token."""
     name: str
     """Name of the token, `sso:` and a person, or `jwt:` and the subject of a JWT."""
-    role: Literal["admin", "editor", "operator", "viewer", "worker"]
+    role: Literal["admin", "editor", "join", "operator", "viewer", "worker"]
     """Role of the caller."""
     team: str | None
     """Team that the caller is limited to, or null for all teams."""
@@ -2484,10 +2484,8 @@ class TokenResponse(TypedDict):
     """Token ID: the middle part of the token."""
     name: str
     """Unique name that identifies the token's holder."""
-    role: Literal["admin", "editor", "operator", "viewer", "worker"]
-    """Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, redrives and
-    backfills. `editor` changes jobs, calendars and secrets. `admin` manages teams, tokens and the cluster. `worker`
-    is separate: it only lets `horae worker` join."""
+    role: Literal["admin", "editor", "join", "operator", "viewer", "worker"]
+    """Role of the token. A `join` token is from `horae cluster invite`."""
     team: str | None
     """The only team that the token can access, or null for cluster-wide access."""
     tags: dict[str, str]
@@ -2779,10 +2777,8 @@ class TokenCreatedResponse(TypedDict):
     """Token ID: the middle part of the token."""
     name: str
     """Unique name that identifies the token's holder."""
-    role: Literal["admin", "editor", "operator", "viewer", "worker"]
-    """Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, redrives and
-    backfills. `editor` changes jobs, calendars and secrets. `admin` manages teams, tokens and the cluster. `worker`
-    is separate: it only lets `horae worker` join."""
+    role: Literal["admin", "editor", "join", "operator", "viewer", "worker"]
+    """Role of the token. A `join` token is from `horae cluster invite`."""
     team: str | None
     """The only team that the token can access, or null for cluster-wide access."""
     tags: dict[str, str]

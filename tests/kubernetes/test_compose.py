@@ -39,6 +39,7 @@ async def test_cluster_runs_a_command_on_its_worker_and_keeps_its_data() -> None
     compose("up", "--wait")
     status = json.loads(compose("run", "--rm", "cli", "cluster", "status", "-o", "json"))
     assert [node["node"] for node in status["nodes"] if node["live"]] == ["n1", "n2", "n3"]
+    assert sorted(node["role"] for node in status["nodes"]) == ["follower", "follower", "leader"]
     async with AsyncClient(
         "https://127.0.0.1:8101", token=token.strip(), tls=ssl.create_default_context(cadata=ca), retry_s=0
     ) as client:

@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from horae.cli.cluster.authority import CertificateAuthority
+from horae.server.authority import CertificateAuthority
 
 GOOD_FOR = timedelta(days=1)
 

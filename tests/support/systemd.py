@@ -1,10 +1,11 @@
 """A real systemd as PID 1 of a throwaway container.
 
 The container's root is an in-memory overlay of this machine's, so nothing that it writes is kept. It has its own
-process, mount, network and cgroup namespaces, cannot change kernel settings, and loads only the units in `units`.
+process, mount, network and cgroup namespaces, cannot change kernel settings, and loads only the test's own units.
 """
 
 import os
+import secrets
 import shutil
 import signal
 import subprocess
@@ -40,28 +41,34 @@ for place in dev run tmp; do mount -t tmpfs tmpfs $place; done
 cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty dev; ln -s pts/ptmx dev/ptmx
 mkdir -p dev/pts units old; mount -t devpts -o newinstance devpts dev/pts
 for name in default sysinit basic; do printf '[Unit]\\nDefaultDependencies=no\\n' > units/$name.target; done
+rm -rf etc/systemd/system; mkdir etc/systemd/system
 cp lib/systemd/system/systemd-journald.service lib/systemd/system/systemd-journald.socket units
 pivot_root . old; umount -l /old
-exec env -i container=test SYSTEMD_UNIT_PATH=/units SYSTEMD_GENERATOR_PATH=/none \\
+exec env -i container=test SYSTEMD_UNIT_PATH=/etc/systemd/system:/units SYSTEMD_GENERATOR_PATH=/none \\
     setpriv --bounding-set -sys_time,-sys_module,-sys_boot,-sys_rawio {SYSTEMD}
 """
 
 
 class Systemd:
     def __init__(self, pid: int) -> None:
-        self._pid = pid
+        self.pid = pid
         self.root = Path(f"/proc/{pid}/root")
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
         """Run a shell script as root in the container."""
-        command = ["nsenter", "--target", str(self._pid), "--all", "/bin/sh", "-ec", script]
-        environment = {"PATH": "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin"}
+        command = ["nsenter", "--target", str(self.pid), "--all", "/bin/sh", "-ec", script]
+        environment = {"PATH": "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin", "HOME": "/root"}
         return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=WAIT_S, check=False)
 
     def output(self, script: str) -> str:
         done = self.run(script)
         assert done.returncode == 0, done.stdout + done.stderr + self.journal()
         return done.stdout.strip()
+
+    def connect(self, device: str, other: Systemd, other_device: str) -> None:
+        """Create a virtual cable between two containers' networks."""
+        ends = device, "netns", str(self.pid), "type", "veth", "peer", "name", other_device, "netns", str(other.pid)
+        subprocess.run(["ip", "link", "add", *ends], check=True)
 
     def journal(self) -> str:
         return self.run("journalctl --no-pager --lines 80").stdout
@@ -78,7 +85,7 @@ def booted(folder: Path) -> Iterator[Systemd]:
     """Boot the container, or skip the test if this machine cannot."""
     if os.geteuid() != 0 or not Path(SYSTEMD).exists() or not shutil.which("nsenter"):
         pytest.skip("needs root, systemd and util-linux")
-    (folder / "mount").mkdir()
+    (folder / "mount").mkdir(parents=True)
     with _cgroup() as cgroup, (folder / "boot.log").open("w") as log:
         enter = 'echo $$ > "$0/cgroup.procs" && exec unshare --kill-child -pmniuC /bin/sh -c "$@"'
         arguments = folder / "mount", ROOT, sysconfig.get_path("purelib"), sys.base_prefix
@@ -111,7 +118,7 @@ def _cgroup() -> Iterator[Path]:
     mounts = [line.split()[1] for line in Path("/proc/mounts").read_text().splitlines() if " cgroup2 " in line]
     own = Path("/proc/self/cgroup").read_text().rpartition("0::/")[2].strip()
     try:
-        cgroup = Path(mounts[0], own, f"horae-test-{os.getpid()}")
+        cgroup = Path(mounts[0], own, f"horae-test-{os.getpid()}-{secrets.token_hex(4)}")
         cgroup.mkdir()
     except IndexError, OSError:
         pytest.skip("needs a writable cgroup2 hierarchy")

@@ -130,7 +130,7 @@ def verify_backup(
 
     \b
     Example:
-      horae cluster verify-backup horae.backup --cluster-secret-file horae-cluster/secret
+      horae cluster verify-backup horae.backup --cluster-secret-file secret
     """
     from node.service.backups.format import checked, trial_restore
 
@@ -189,19 +189,21 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
     Example:
       horae cluster restore horae.backup --data-dir /var/lib/horae/data
     """
+    from horae.server.joining import request_membership
     from node.service.backups.format import needed_keys
     from node.service.backups.format import restore as restore_backup
 
     with _backup_file(file, endpoint, f"Cannot restore {file}") as (file, path):
         header = restore_backup(path, data_dir, None if no_history else _history_reader(file, endpoint))
         keys = needed_keys(data_dir)
+        request_membership(data_dir)  # A node that joined later is not among the peers of the one that founds.
     summary = {"data_dir": str(data_dir), "applied_index": header.applied_index, "created_at": header.created_at}
     with_keys = f", with encryption key {sanitize(', '.join(keys))}" if keys else ""
     text = (
         f"Restored {data_dir} as of {format_time(header.created_at)}. Next:\n"
         f"  1. Check that the node's data_dir setting is {data_dir.resolve()}.\n"
         f"  2. Before the node first starts, give it the backup's cluster secret file{with_keys}.\n"
-        "  3. Repeat for the other members, and start them all.\n"
+        "  3. Repeat for the other members, and start them all. On a new machine, run `horae cluster init --from`.\n"
         "  4. Run `horae context accept-cluster`, and restart the workers and applications.\n"
         f"  5. Run `horae cluster resume --dry-run`.{_describe_settings(header)}"
     )

@@ -4,7 +4,7 @@ import click
 
 from horae.cli.cluster.backup import backup, forget_history, restore, verify_backup
 from horae.cli.cluster.clock import accept_time
-from horae.cli.cluster.init import init, init_node, move_node, renew_certs
+from horae.cli.cluster.install.commands import init, invite, join
 from horae.cli.cluster.keys import keys
 from horae.cli.cluster.nodes import add, drain, purge, remove, transfer, workers
 from horae.cli.cluster.offline import defrag, recover
@@ -31,13 +31,12 @@ cluster.add_command(drain)
 cluster.add_command(forget_history)
 cluster.add_command(pause)
 cluster.add_command(init)
-cluster.add_command(init_node)
+cluster.add_command(invite)
+cluster.add_command(join)
 cluster.add_command(keys)
-cluster.add_command(move_node)
 cluster.add_command(purge)
 cluster.add_command(recover)
 cluster.add_command(remove)
-cluster.add_command(renew_certs)
 cluster.add_command(restore)
 cluster.add_command(resume)
 cluster.add_command(status)

@@ -79,7 +79,7 @@ def rotate(
 
     \b
     Example:
-      horae cluster keys rotate --cluster-secret-file horae-cluster/secret --copy-with ./copy-secret.sh
+      horae cluster keys rotate --cluster-secret-file secret --copy-with ./copy-secret.sh
     """
     from horae.cli.cluster.rotation import KINDS, Rotation
 

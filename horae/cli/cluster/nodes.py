@@ -1,11 +1,9 @@
 """The `horae cluster` commands that change the members, drain a node and list the workers."""
 
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.cluster.init import COPY_PEERS, directory_option
 from horae.cli.support.api import CommandFailed, call, client_options, optional
 from horae.cli.support.completers import complete_nodes
 from horae.cli.support.contexts import replace_servers
@@ -42,41 +40,39 @@ def transfer(node: str | None, server: str, output: str | None) -> None:
 @click.command()
 @click.argument("node")
 @click.option("--raft", required=True, metavar="HOST:PORT", help="Raft address of the new member (its --raft setting).")
-@directory_option
 @client_options
-def add(node: str, server: str, output: str | None, raft: str, directory: Path) -> None:
+def add(node: str, server: str, output: str | None, raft: str) -> None:
     """Add a voting member to the cluster.
 
-    First start NODE with an empty data directory and with --peers listing the current members and itself. Wait until it
-    is ready. To add capacity without adding a voter, use `horae worker` instead.
+    `horae cluster join` does this by itself. Otherwise, first start NODE with an empty data directory and with --peers
+    listing the current members and itself, and wait until it is ready. For a member that has moved, this records its
+    new address. To add capacity without adding a voter, use `horae worker` instead.
 
     \b
     Example:
       horae cluster add n4 --raft 10.0.0.4:7101
     """
-    _change_member(node, raft, server, output, directory)
+    _change_member(node, raft, server, output)
 
 
 @click.command()
 @click.argument("node", shell_complete=complete_nodes)
-@directory_option
 @client_options
-def remove(node: str, server: str, output: str | None, directory: Path) -> None:
+def remove(node: str, server: str, output: str | None) -> None:
     """Remove a voting member from the cluster.
 
     NODE may be running or down. A leader transfers leadership first. A running node keeps executing jobs without a vote
-    until you stop it. Its address is removed from your contexts, and from --dir if that exists.
+    until you stop it. Its address is removed from your contexts.
 
     \b
     Example:
       horae cluster remove n3
     """
-    _change_member(node, None, server, output, directory)
+    _change_member(node, None, server, output)
 
 
-def _change_member(node: str, raft: str | None, server: str, output: str | None, directory: Path) -> None:
-    """Add a member at `raft` or else remove it, and do the same in the contexts and the cluster's directory."""
-    from horae.cli.cluster.directory import update_member
+def _change_member(node: str, raft: str | None, server: str, output: str | None) -> None:
+    """Add a member at `raft` or else remove it, and do the same in the contexts."""
 
     async def work(client: AsyncClient) -> tuple[dict[str, str], Json]:
         status = await optional(client.cluster(consistency="local"))  # Afterwards, it may lack the node.
@@ -94,12 +90,6 @@ def _change_member(node: str, raft: str | None, server: str, output: str | None,
             replace_servers(members, removed=[urls[node]])
     except click.UsageError as error:
         click.echo(f"Warning: the contexts were not updated: {error.message}", err=True)
-    addresses = {name: url.partition("://")[2] for name, url in urls.items() if url in members}
-    try:
-        if update_member(directory, node, raft, addresses):
-            click.echo(f"Updated {directory}. {COPY_PEERS}", err=True)
-    except (click.ClickException, OSError) as error:
-        click.echo(f"Warning: {directory} was not updated: {error}", err=True)
 
 
 def _members(response: Json) -> str:

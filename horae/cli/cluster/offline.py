@@ -73,7 +73,7 @@ def _recovery(result: Json, *, paused: bool) -> str:
         "Make sure that no other node of the old cluster is running.",
         f"Start {node} {start}.",
         "Run `horae context accept-cluster`, and restart the workers and applications.",
-        "Move the data directory of each other node away, start it, and run `horae cluster add` for each member.",
+        "Move the data directory of each other node away, and add it again (docs/runbooks/recover.md).",
         *(["Run `horae cluster resume --dry-run`, then `horae cluster resume`. Until then, no job runs."] * paused),
     ]
     entries = plural(unapplied, "remaining log entry", "remaining log entries")

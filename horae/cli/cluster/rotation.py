@@ -20,12 +20,12 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from horae.cli.cluster.directory import update_secret_copies, write_private
 from horae.cli.support.api import ClusterUnavailable, CommandFailed, call
 from horae.cli.support.connection import current_token, read_secret_file
 from horae.cli.support.output import Json, sanitize
 from node.base.access_keys import CLUSTER, CLUSTER_TOKEN_S, cluster_token, completion_key, parse_token
 from node.base.clock import SystemClock, unix_ms
+from node.base.files import write_private
 from node.base.keyring import KEY_BYTES, Keyring, Keys, RetiredCompletionKey, fingerprint
 from node.base.wording import plural
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
@@ -107,20 +107,25 @@ class Rotation:
         view = self._wait(keyring, pending, "Run this command again to continue.")
         if old:
             archive = self.file.with_name(f"{self.file.name}.{old}")
-            write_private(archive, keyring.encode(), like=self.file)
+            self._write(archive, keyring)
             _say(f"Saved {archive}. Keep it for as long as you keep backups from before this rotation.")
         _say("Step 3 of 3: removing the old keys.")
         now_ms = unix_ms(view["keys"]["checked_at"])
         return self._publish(remove(keyring, now_ms))
 
     def _publish(self, keyring: Keyring) -> Keyring:
-        write_private(self.file, keyring.encode())
+        self._write(self.file, keyring)
         self._distribute(keyring)
         return keyring
 
+    def _write(self, path: Path, keyring: Keyring) -> None:
+        try:
+            write_private(path, keyring.encode(), like=self.file)
+        except OSError as error:
+            raise CommandFailed(f"Cannot write {path}: {error.strerror or error}") from None
+
     def _distribute(self, keyring: Keyring) -> None:
         """Have the file copied, and wait until the nodes use it."""
-        update_secret_copies(self.file, keyring)
         remedy = "Run this command again to continue."
         if all(len(keys.newest_first) == 1 for _, keys in _keys(keyring)):
             remedy = f"Copy {self.file} to the remaining nodes, then check with `horae cluster keys status`."

@@ -22,6 +22,9 @@ LOG_MIB_MAX = 16 * 1024**2
 DB_MAX_MIB_MIN, DB_MAX_MIB_MAX = 16, 4 * 1024**2
 BACKUP_KEEP_MAX = 100_000
 
+TLS_DAYS = Duration(NumberRange(0.0005, 3650), unit="d")
+"""At least 43 s: renewing a certificate and reloading it each take up to ten, and must fit into half its lifetime."""
+
 setting = setting_for(ServeSettings)
 
 
@@ -92,8 +95,8 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 @setting(
     "--bootstrap",
     is_flag=True,
-    help="Start a new cluster if all members in --peers are running with empty data directories. If --peers lists "
-    "only this node, pass it for the first start only; the configuration file cannot set it then.",
+    help="Start a new cluster if all members in --peers are running with empty data directories. Pass it for the "
+    "first start only. It is ignored in the configuration file, which outlives a lost disk.",
 )
 @setting(
     "--bootstrap-wait-s",
@@ -108,6 +111,22 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 )
 @setting("--tls-key", type=FILE, help="Private key (PEM) for --tls-cert. Both files are reloaded when they change.")
 @setting("--tls-ca", type=FILE, help="CA certificates (PEM) for verifying the other nodes' APIs. [default: system CAs]")
+@setting(
+    "--tls-ca-key",
+    type=FILE,
+    help="Private key (PEM) of --tls-ca. The node then issues and renews its own certificate for the API and Raft, "
+    "and can admit nodes.",
+)
+@setting(
+    "--tls-names",
+    metavar="HOST,…",
+    help="More host names or IP addresses for the certificate from --tls-ca-key, such as a load balancer's.",
+)
+@setting(
+    "--tls-days",
+    type=TLS_DAYS,
+    help="Lifetime of the certificate from --tls-ca-key, in days. The node renews it after half of that time.",
+)
 @setting(
     "--raft-tls-cert",
     type=FILE,
@@ -132,7 +151,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 @setting(
     "--first-token-digest",
     metavar="ID:SHA256",
-    help="Digest of an admin token to create when the cluster first turns tokens on. Set by `horae cluster init`.",
+    help="Digest of an admin token to create when the cluster first turns tokens on. The Helm chart sets it.",
 )
 @setting("--open", help=f"Comma-separated endpoints that need no token, from: {', '.join(PROBES)}.")
 @execution_options
@@ -240,10 +259,8 @@ def serve(print_config: bool, **options: Any) -> None:
       horae serve --config /etc/horae/horae.toml
       horae serve --config /etc/horae/horae.toml --slots 64 --print-config
     """
-    source = click.get_current_context().get_parameter_source("bootstrap")
-    if len(options["peers"]) == 1 and source is ParameterSource.DEFAULT_MAP:
-        # The file outlives the disk, and a node without peers cannot ask whether its cluster already exists.
-        options["bootstrap"] = False
+    if click.get_current_context().get_parameter_source("bootstrap") is ParameterSource.DEFAULT_MAP:
+        options["bootstrap"] = False  # A node cannot tell its first start from the loss of every disk.
     if not print_config:
         run(options)
     try:
@@ -251,6 +268,18 @@ def serve(print_config: bool, **options: Any) -> None:
     except ConfigError as error:
         raise click.UsageError(str(error)) from None
     print_settings(click.get_current_context(), options)
+
+
+def read_settings(config: Path) -> ServeSettings:
+    """Return the settings with which `horae serve --config` would run. Raises UsageError."""
+    with serve.make_context("horae serve", ["--config", str(config)]) as context:
+        options = {name: value for name, value in context.params.items() if name != "print_config"}
+    settings = ServeSettings(**options)
+    try:
+        settings.validate()
+    except ConfigError as error:
+        raise click.UsageError(f"{config}: {error}") from None
+    return settings
 
 
 def run(options: dict[str, Any], on_listening: Callable[[], None] | None = None) -> NoReturn:

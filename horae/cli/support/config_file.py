@@ -24,24 +24,25 @@ ORIGINS = {
 
 
 def load_settings(context: click.Context, parameter: click.Parameter, path: Path | None) -> Path | None:
-    """Load the --config file as the defaults of the command's options. Raises UsageError.
+    """Load the --config file as the defaults of the command's options. Raises UsageError."""
+    if path is not None:
+        context.default_map = read_config(context.command, path)
+    return path
+
+
+def read_config(command: click.Command, path: Path) -> dict[str, Any]:
+    """Return the settings in a configuration file of `command`. Raises UsageError.
 
     Relative paths start at the file's directory, so that a node's directory can be moved.
     """
-    if path is None:
-        return None
     values = read_toml(path, f"--config {path}")
-    options = {option.name: option for option in settings_of(context.command)}
+    options = {option.name: option for option in settings_of(command)}
     found = {}
     for name, value in values.items():
         key = name.replace("-", "_")
         if key not in options:
             near = get_close_matches(key, [str(known) for known in options], n=1)
-            hint = (
-                f"did you mean {near[0]!r}?"
-                if near
-                else f"`horae {context.command.name} --print-config` lists all settings"
-            )
+            hint = f"did you mean {near[0]!r}?" if near else f"`horae {command.name} --print-config` lists all settings"
             raise click.UsageError(f"--config {path}: unknown setting {name}; {hint}")
         if key in found:
             raise click.UsageError(f"--config {path}: duplicate setting {name}")
@@ -56,8 +57,7 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
         found[key] = _checked(f"--config {path}: {name}", key, options[key], value)
         if isinstance(kind := options[key].type, click.Path) and not (kind.allow_dash and value == "-"):
             found[key] = str(path.absolute().parent / found[key])
-    context.default_map = found
-    return path
+    return found
 
 
 def config_options[Command: Callable[..., Any]](command: Command) -> Command:

@@ -294,12 +294,13 @@ class Cluster(BaseService):
         return self._log.status.leader or ""
 
     async def add_member(self, node: str, *, raft: str) -> Sequence[str]:
-        """Promote the learner that listens on `raft` to a voter, and return the members.
+        """Promote the learner that listens on `raft` to a voter, or record that a member has moved. Return the members.
 
         Raise Conflict if the node is not ready, and Unavailable on a follower or during another membership change.
         """
         session = await self._session_of(node)
-        if node not in self._log.status.members:
+        is_repeat = node in self._log.status.members and session is not None and session.raft == raft
+        if not is_repeat:
             _check_learner(node, raft, session)
         await self._proposer.audit("add_member", node)
         return await self._change_member(node, raft)

@@ -1,31 +1,30 @@
-"""Follow the runbooks to grow a cluster from one node, lose a disk, move, and restore onto new machines."""
+"""Follow the runbooks through a cluster's life: lost disks and machines, a move, restores and expiring certificates."""
 
 import asyncio
 import json
-import os
+import shlex
 import shutil
 import ssl
 import sys
-from collections.abc import AsyncIterator, Callable
-from pathlib import Path
+from datetime import UTC, datetime
 
-import aiohttp
 import pytest
+from cryptography import x509
 
-from node.launcher.process import HORAE, NodePlace, NodeProcess
 from tests.support.cluster import docs_shell
-from tests.support.cluster.conditions import until
+from tests.support.cluster.conditions import http_target
+from tests.support.cluster.machines import FIRST, NETWORK, THREE, Site, block, eventually, site
+from tests.support.cluster.previous_release import check_out_previous_release
+from tests.support.cluster.sink import Sink
 from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, keys_in, s3_server
 from tests.support.paths import ROOT
 
+__all__ = ["site"]
+
 pytestmark = pytest.mark.long
 
-NETWORK = f"127.{1 + os.getpid() % 250}."
-"""The replacement for the runbooks' 10.0. Each machine is a folder, named after the rest of its address."""
-WAIT_S = 60
-SCP = (
-    r"""scp() { to=$(echo "${@: -1}" | sed -E 's|.*[.]([0-9][.][0-9]):.*|\1|'); mkdir -p $to; cp "${@:1:$#-1}" $to; }"""
-)
+CREATE = "horae job create --name kept --schedule @yearly --tz UTC --noop"
+SHOW = "for try in 1 2 3; do horae job show kept && break; done"
 APPLICATION = """
 import pathlib, time
 from horae_sdk.tasks import Tasks
@@ -46,105 +45,128 @@ def remind(name: str):
 """
 
 
-def block(page: str, containing: str) -> str:
-    blocks = docs_shell.BLOCKS.findall((ROOT / "docs/runbooks" / page).read_text())
-    return str(next(text for _, text in blocks if containing in text)).replace("horae-backups", BUCKET)
+async def test_cluster_survives_a_wiped_founder_a_move_and_a_removal(site: Site) -> None:
+    founded = {await site.install()}
+    await site.run(CREATE)
 
-
-class Site:
-    """An administrator's machine, and the processes on the others."""
-
-    def __init__(self, root: Path) -> None:
-        self.root = root
-        self.processes: dict[str, NodeProcess] = {}
-        self.environment = {"XDG_CONFIG_HOME": str(root / "config"), "no_proxy": "*"}
-
-    async def run(self, script: str, **variables: str) -> str:
-        script = script.replace("10.0.", NETWORK).replace("/var/lib/horae/data", "data")
-        script = f"set -eo pipefail; unset HORAE_URL; {SCP}\n{script}"
-        return await docs_shell.run(script, self.root, "", **self.environment, **variables)
-
-    def start(self, name: str, *command: str, **variables: str) -> None:
-        process = self.processes.setdefault(name, NodeProcess(NodePlace(root=self.root, name=name)))
-        process.start(["env", "-C", str(self.root), *command], self.environment | variables)
-
-    def serve(self, *machines: str, flags: tuple[str, ...] = ()) -> None:
-        for machine in machines:
-            self.start(machine, *HORAE, "serve", "--config", f"{machine}/horae.toml", *flags)
-
-    async def kill(self, *names: str) -> None:
-        await asyncio.gather(*(self.processes[name].close() for name in names))
-
-    async def wipe(self, *machines: str) -> None:
-        await self.kill(*machines)
-        for machine in machines:
-            shutil.rmtree(self.root / machine / "data")
-
-    async def ready(self, *machines: str) -> set[str]:
-        """Wait until the nodes are ready, and return their cluster IDs."""
-        tls = ssl.create_default_context(cafile=self.root / "horae-cluster/ca.pem")
-
-        async def cluster_ids() -> set[str] | None:
-            found = set()
-            try:
-                async with aiohttp.ClientSession(raise_for_status=True) as session:
-                    for machine in machines:
-                        async with session.get(f"https://{NETWORK}{machine}:8101/readyz", ssl=tls) as response:
-                            found.add(response.headers["Horae-Cluster-Id"])
-            except aiohttp.ClientError:
-                return None
-            return found
-
-        return await until(f"{machines} are ready", cluster_ids, WAIT_S)
-
-    async def logged(self, name: str, text: str) -> None:
-        await eventually(f"{name} logs {text}", lambda: text in (self.root / f"{name}.log").read_text())
-
-
-async def eventually(what: str, holds: Callable[[], object]) -> None:
-    await until(what, lambda: asyncio.to_thread(holds), WAIT_S)
-
-
-@pytest.fixture
-async def site(tmp_path: Path) -> AsyncIterator[Site]:
-    yield (created := Site(tmp_path))
-    await created.kill(*created.processes)
-
-
-async def test_grown_cluster_survives_a_wiped_founder_a_move_and_a_removal(site: Site) -> None:
-    await site.run("horae cluster init n1=10.0.0.1; cp -r horae-cluster/n1 0.1")
-    await site.run("echo 'bootstrap = true' >> 0.1/horae.toml")  # as 0.5.0 wrote it; this copy never learns its peers
-    site.serve("0.1", flags=("--bootstrap",))
-    founded = await site.ready("0.1")
-    for number in "23":
-        await site.run(block("install.md", "init-node").replace("4", number))
-        site.serve(f"0.{number}")
-        await site.ready(f"0.{number}")
-        await site.run(block("install.md", "cluster add").replace("4", number))
-    await site.run("horae job create --name kept --schedule @yearly --tz UTC --noop")
-
-    await site.wipe("0.1")
-    site.serve("0.1", flags=("--bootstrap",))
-    assert await site.ready("0.1") == founded
-
-    await site.kill("0.2", "0.3")
-    await site.wipe("0.1")
-    (site.root / "0.1.log").write_text("")
-    site.serve("0.1")
-    await site.logged("0.1", "start the other members")
+    await site.kill("0.2", "0.3")  # To the founder, this is a network that comes up late.
+    await site.wipe(FIRST)
+    site.serve(FIRST, flags=("--bootstrap-wait-s", "0"))
+    await site.logged(FIRST, "raftlog.replica.founding: this node has an empty data directory")
     site.serve("0.2", "0.3")
-    assert await site.ready("0.1", "0.2", "0.3") == founded
+    assert await site.ready(*THREE) == founded
 
     await site.kill("0.3")
-    await site.run("mv 0.3 0.5\n" + block("members.md", "move-node"))
+    await site.run("mv 0.3 0.5; sed -i s/10.0.0.3:/10.0.0.5:/g 0.5/horae.toml")
     site.serve("0.5")
     assert await site.ready("0.5") == founded
-    await site.kill("0.1")
+    await site.run(block("members.md", "10.0.0.5:7101"))
+    await site.kill(FIRST, "0.2")
+    site.serve("0.2")
     await site.ready("0.2", "0.5")
-    await site.run("for try in 1 2 3; do horae job show kept && break; done")
+    await site.run(SHOW)
     await site.run(block("members.md", "cluster remove").replace("n3", "n1"))
     [context] = json.loads(await site.run("horae context list"))["items"]
-    assert context["servers"] == [f"https://{NETWORK}{machine}:8101" for machine in ("0.2", "0.5")]
+    assert site.url(FIRST) not in context["servers"] and site.url("0.5") in context["servers"]
+
+    site.serve(FIRST)
+    await site.ready(FIRST)
+    assert await site.members() == {"n2": "0.2", "n3": "0.5"}, "a removed node does not add itself again"
+
+
+async def test_join_line_replaces_a_lost_machine_at_its_address_or_elsewhere(site: Site) -> None:
+    await site.install()
+    await site.run(CREATE)
+    line = await site.invite("0.2", "--nodes 2")
+
+    async def lose(machine: str, node: str) -> None:
+        await site.wipe(machine)
+        shutil.rmtree(site.root / machine)
+        await site.run(f"until horae cluster status -o table | grep -qE '^{node} +[a-z]+ +no'; do sleep 0.5; done")
+
+    await lose(FIRST, "n1")
+    assert "for node n1" in await site.join(line, FIRST)
+    await lose("0.2", "n2")
+    assert "horae cluster remove n2" in await site.join(line, "0.4")
+    await site.run("horae cluster remove n2")
+    assert await site.members() == {"n1": FIRST, "n3": "0.3", "n4": "0.4"}
+    await site.kill("0.3")
+    await site.ready(FIRST, "0.4")
+    await site.run(SHOW)
+
+
+async def test_restore_on_every_member_and_recovery_keep_all_members(site: Site) -> None:
+    await site.install()
+    await site.run(f"{CREATE}; horae cluster backup horae.backup")
+    await site.wipe(*THREE)
+    await site.run("for n in 1 2 3; do horae cluster restore horae.backup --data-dir 0.$n/data; done")
+    site.serve(*THREE)
+    await site.promoted(*THREE)
+    await site.run(f"horae context accept-cluster; {SHOW}")
+    assert list(await site.members()) == ["n1", "n2", "n3"]
+
+    await site.wipe(FIRST, "0.2")
+    await site.kill("0.3")
+    await site.run("horae cluster recover --data-dir 0.3/data; horae context accept-cluster")
+    site.serve("0.3")
+    line = await site.invite("0.3", "--nodes 2")
+    for machine in (FIRST, "0.2"):
+        await site.run(f"{line} --dir {machine}")
+        site.serve(machine)
+    await site.promoted(FIRST, "0.2")
+    assert await site.members() == {"n1": FIRST, "n2": "0.2", "n3": "0.3"}
+    await site.run(SHOW)
+
+
+async def test_cluster_runs_through_two_certificate_lifetimes_with_a_node_off_for_one(site: Site, sink: Sink) -> None:
+    def expiry(machine: str) -> datetime:
+        served = ssl.get_server_certificate((f"{NETWORK}{machine}", 8101))
+        return x509.load_pem_x509_certificate(served.encode()).not_valid_after_utc
+
+    async def outlive(*machines: str) -> None:
+        last = max([await asyncio.to_thread(expiry, machine) for machine in machines])
+        await site.kill(*machines[2:])
+        await eventually("the certificates expire", lambda: datetime.now(UTC) > last, 90)
+
+    await site.install("--days 1m")
+    async with site.client() as client:
+        await client.create_job({"name": "beat", "schedule": "@every 1s", "target": http_target(sink.url)})
+    await outlive(*THREE)
+    site.serve("0.3")
+    await site.ready(*THREE)
+    await outlive(FIRST, "0.3")
+    await site.kill("0.2")  # Only new connections verify certificates.
+    site.serve("0.2")
+    await site.ready(*THREE)
+    assert "certificate_expir" not in await site.run("horae doctor || true")
+
+    end_s = int(datetime.now(UTC).timestamp())
+
+    def has_every_tick() -> bool:
+        ticks = {int(datetime.fromisoformat(request.due_at).timestamp()) for request in sink.requests}
+        return ticks >= set(range(min(ticks), end_s))
+
+    await eventually("every tick is delivered", has_every_tick)
+
+
+async def test_cluster_from_the_previous_release_changes_over_with_the_changelogs_step(site: Site) -> None:
+    old = shlex.join(map("=".join, check_out_previous_release(site.root / "previous").items()))
+    await site.run(f"env {old} python -m horae cluster init n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3 --san horae.test")
+    await site.run("for n in 1 2 3; do cp -r horae-cluster/n$n 0.$n; done")
+    site.serve(*THREE, flags=("--bootstrap",))
+    founded = await site.ready(*THREE)
+    assert "no tls_ca_key" in await site.refused(f"horae cluster invite --dir {FIRST}")
+
+    blocks = docs_shell.BLOCKS.findall((ROOT / "CHANGELOG.md").read_text())
+    step = next(text for _, text in blocks if "tls_ca_key" in text).replace("names=\n", "names=horae.test\n")
+    remote = 'ssh() { bash -c "$2"; }; systemctl() { :; }; export -f systemctl\n'
+    for machine in THREE:
+        await site.run(remote + step.replace("/etc/horae", machine))
+        await site.kill(machine)
+        site.serve(machine)
+        assert await site.ready(*THREE) == founded
+    assert "tls_names" in await site.join(await site.invite(), "0.4")
+    assert list(await site.members()) == ["n1", "n2", "n3", "n4"]
 
 
 async def test_restore_onto_new_machines_keeps_settings_and_tasks(site: Site) -> None:
@@ -152,13 +174,11 @@ async def test_restore_onto_new_machines_keeps_settings_and_tasks(site: Site) ->
     (root / "shop.py").write_text(APPLICATION)
     with s3_server(root / "s3") as endpoint:
         site.environment |= {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
-        settings = block("backup.md", "backup_store").replace("3600", "2") + f'log_store = "s3://{BUCKET}/logs"\n'
+        settings = block("backup.md", "backup_store").replace("3600", "2").replace("horae-backups", BUCKET)
+        settings += f'log_store = "s3://{BUCKET}/logs"\n'
         settings += f'backup_store_endpoint = "{endpoint}"\nlog_store_endpoint = "{endpoint}"'
-        await site.run(block("install.md", "cluster init "))
-        await site.run('echo "$SETTINGS" | tee -a horae-cluster/*/horae.toml', SETTINGS=settings)
-        await site.run(block("install.md", "scp -rp"))
-        site.serve(*old)
-        [old_id] = await site.ready(*old)
+        await site.run(f'mkdir {FIRST}; echo "$SETTINGS" > {FIRST}/horae.toml', SETTINGS=settings)
+        old_id = await site.install()
         token = json.loads(await site.run("horae token create shop --role editor --team default 2>/dev/null"))["token"]
         urls = ",".join(f"https://{NETWORK}{machine}:8101" for machine in old + new)
         shop = {"HORAE_TOKEN": token, "HORAE_CACERT": "0.1/ca.pem", "HORAE_ENVIRONMENT": "production"}
@@ -177,14 +197,14 @@ async def test_restore_onto_new_machines_keeps_settings_and_tasks(site: Site) ->
         await site.logged("outdated", "of shop runs")
         await site.wipe(*old)
 
-        assert "Warning" not in await site.run("mv horae-cluster saved\n" + block("backup.md", "--from saved"))
-        await site.run(block("install.md", "scp -rp").replace("10.0.0.", "10.0.1."))
-        restore = f"{block('backup.md', 'cluster restore').strip()} --endpoint {endpoint}"
-        for machine in new:
-            assert "log_store" in await site.run(f"cd {machine}; {restore}", BACKUP=f"s3://{BUCKET}/production")
+        restore = block("backup.md", "--from saved").replace("--systemd", "--dir 1.1")
+        restore = restore.replace("/var/lib/horae/data", f"1.1/data --endpoint {endpoint}")
+        output = await site.run(f"cp -r {FIRST} saved\n{restore}", BACKUP=f"s3://{BUCKET}/production")
+        assert "log_store" in output and "Warning" not in output
         (root / "beat").unlink()
         logs = set(keys_in(endpoint, "/logs"))
-        site.serve(*new)
+        site.serve("1.1")
+        assert "backup_store" in await site.join(await site.invite("1.1", "--nodes 2"), "1.2", "1.3")
         [new_id] = await site.ready(*new)
         await site.run(block("backup.md", "cluster resume"))
         await site.logged("outdated", f"expects '{old_id}'")

@@ -136,7 +136,7 @@ async def test_stream_ends_when_its_token_is_revoked(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("role", [*ROLES, "worker"])
+@pytest.mark.parametrize("role", [*ROLES, "worker", "join"])
 async def test_each_role_has_exactly_its_permissions(api: TestClient, backend: Backend, role: Any) -> None:
     headers = await backend.auth(role)
     for call, need in ROUTE_ROLES.items():
@@ -145,7 +145,8 @@ async def test_each_role_has_exactly_its_permissions(api: TestClient, backend: B
             continue
         required = "operator" if need == "attempt" else need
         response = await api.request(method, re.sub(r"\{\w+\}", "x", path), headers=headers)
-        allowed = role == required if "worker" in (role, required) else ROLES.index(role) >= ROLES.index(required)
+        is_ordered = role in ROLES and required in ROLES
+        allowed = ROLES.index(role) >= ROLES.index(required) if is_ordered else role == required
         assert (response.status != 403) is allowed, (call, response.status)
         if not allowed:
             assert required in (await response.json())["detail"]

@@ -36,6 +36,7 @@ def test_document_lists_exactly_the_routes(app: web.Application, spec: dict[str,
     }
     documented = {(path, method) for path, operations in spec["paths"].items() for method in operations}
     internal = {("/v1/workers:connect", "get"), ("/internal/archive", "get")}
+    internal |= {("/internal/invite", "post"), ("/internal/join", "post")}
     internal |= {("/v1/login/redirect", "get"), ("/v1/login/callback", "get")}  # pages that a browser passes through
     assert documented == routes - internal
 

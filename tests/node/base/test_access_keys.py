@@ -58,8 +58,9 @@ def test_malformed_completion_token_is_rejected(text: str) -> None:
 
 
 def test_api_token_contains_its_id() -> None:
-    text = new_token("01JD", bytes(range(32)))
+    text = new_token("01JD", bytes(range(32)), "0123456789abcdef")
     parsed = parse_token(text)
     assert parsed is not None
     assert parsed.token_id == "01JD"
-    assert len(parsed.secret) == 43
+    assert parsed.cluster_id == "0123456789abcdef"
+    assert parse_token(text.removesuffix("_0123456789abcdef")).cluster_id is None

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from node.base.access_keys import token_digest
+from node.base.access_keys import new_token, token_digest
 from node.interface.access import CALLER, Caller
 from node.interface.errors import Conflict, Invalid, NotFound, Unauthorized
 from node.service import tokens
@@ -54,6 +54,11 @@ async def test_token_with_a_wrong_secret_is_rejected(idle: LiveNode) -> None:
     ):
         with pytest.raises(Unauthorized):
             await idle.service.tokens.authenticate(text)
+
+
+async def test_token_of_another_cluster_is_refused_with_both_ids(idle: LiveNode) -> None:
+    with pytest.raises(Unauthorized, match=f"0123456789abcdef.*{idle.service.cluster.cluster_id}"):
+        await idle.service.tokens.authenticate(new_token("T", bytes(32), "0123456789abcdef"))
 
 
 async def test_revoked_token_is_rejected(idle: LiveNode) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from horae.cli.cluster.authority import CA_LIFETIME
+from horae.server.authority import CA_LIFETIME
 from node.telemetry.certificate_expiry import DAY_S, WARN_BEFORE_S, CertificateExpiry, CertificateFile
 from tests.support.certificates import Authority
 from tests.support.horae.tls import tls_of

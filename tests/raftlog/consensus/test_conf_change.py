@@ -37,6 +37,14 @@ def change(bench: Bench, node: str, address: str | None) -> None:
     bench.run(0.3)
 
 
+def test_adding_a_member_again_records_its_new_address(led: Bench) -> None:
+    change(led, "n2", "moved:7101")
+    for name in ("n1", "n3"):
+        assert led.nodes[name].peers_to_connect()["n2"] == "moved:7101"
+        assert led.nodes[name].status.members == ("n1", "n2", "n3")
+    assert commits(led, "n1")
+
+
 def commits(bench: Bench, name: str, seq: int = 1000) -> bool:
     bench.propose(name, seq)
     bench.run(5.0)
@@ -96,6 +104,7 @@ def test_cluster_shrinks_to_one_member_and_grows_again(led: Bench) -> None:
 
 
 def test_redundant_change_appends_no_entry(led: Bench) -> None:
+    change(led, "n2", "n2:1")  # The bench's initial members have no address.
     before = led.log("n1")
     change(led, "n2", "n2:1")
     change(led, "n4", None)
@@ -218,6 +227,7 @@ def test_unsafe_change_is_rejected(led: Bench, node: str, address: str | None, r
 
 
 def test_node_restarted_with_only_itself_as_peer_has_no_quorum(led: Bench, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO")
     led.crash("n2")
     led.start("n2", peers=("n2",))
     assert not commits(led, "n2")

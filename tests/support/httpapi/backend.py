@@ -28,6 +28,7 @@ from node.base.encryption import SecretCipher
 from node.base.keyring import Keyring, KeyStore
 from node.composition import NodeDependencies, compose
 from node.interface.access import Caller
+from node.interface.joining import InviteRequest, NodeFiles
 from node.runlogs.live_log import LiveLog
 from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
@@ -133,6 +134,7 @@ class Backend:
             sender=WebhookSender(),
             clock=clock,
             random=random.Random(name),
+            node_files=lambda: NodeFiles(ca="ca", ca_key="key", settings={}, other_settings=[]),
         )
         self.keys = KeyStore(Keyring.of_secret(CLUSTER_SECRET))
         config = NodeConfig(node=name, keys=self.keys, http="127.0.0.1:8101", raft="127.0.0.1:7101")
@@ -175,6 +177,8 @@ class Backend:
 
     async def create_token(self, role: Any = "admin", team: str | None = None, *, name: str | None = None) -> str:
         """Create an API token and return its text."""
+        if role == "join":
+            return (await self.service.admissions.invite(InviteRequest(nodes=1, lifetime_s=60))).token
         request = TokenRequest(name=name or f"{role}-{team}", role=role, team=team)
         return (await self.service.tokens.create(request)).text
 
@@ -233,10 +237,10 @@ class Backend:
 
     # The node's session
 
-    def open_session(self, address: str) -> None:
+    def open_session(self, address: str, raft: str = "127.0.0.1:7101") -> None:
         """Open a new session that announces `address` as the node's HTTP address."""
         self._incarnation, self._renewal = self._incarnation + 1, 0
-        details = {"http": address, "raft": "127.0.0.1:7101", "version": "0.1.0", "tzdata": "2026f"}
+        details = {"http": address, "raft": raft, "version": "0.1.0", "tzdata": "2026f"}
         self.apply(c.OpenSession(**self._session(), slots=256, ahead=0, down=EXECUTORS, **details))
 
     def expire_session(self) -> None:

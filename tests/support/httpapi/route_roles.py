@@ -101,6 +101,8 @@ ROUTE_ROLES = {
     "GET /v1/cluster/history/{file_name}": "admin",
     "POST /v1/cluster/history:forget": "admin",
     "GET /internal/archive": "public",
+    "POST /internal/invite": "cluster-key",
+    "POST /internal/join": "join",
     "POST /v1/runs/{run_id}:complete": "attempt",
     "POST /v1/runs/{run_id}:heartbeat": "attempt",
     "GET /healthz": "probe",

@@ -1,6 +1,5 @@
 """The CLI and the SDK stay with one cluster, and a context follows its members."""
 
-import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -8,7 +7,6 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from horae.cli.cluster.directory import read_inventory
 from horae.cli.main import main
 from horae.cli.support.contexts import contexts_path, read_contexts
 from horae_sdk import Client, NoQuorum, WrongCluster
@@ -95,24 +93,3 @@ def test_contexts_that_list_the_members_follow_removals_and_additions(node: Serv
     assert servers() == [(n1,), (n1,), (balancer,)]
     run("cluster", "add", "n2", "--raft", "127.0.0.1:7101")
     assert servers() == [(n1, n2), (n1, n2), (balancer,)]
-
-
-def test_directory_of_the_cluster_follows_removals_and_additions(node: Server, tmp_path: Path) -> None:
-    def listed(name: str, *change: str) -> list[str]:
-        run("cluster", *change, "--server", node.address, "--dir", str(tmp_path / name))
-        nodes = list(read_inventory(tmp_path / name).nodes)
-        assert list(tomllib.loads((tmp_path / name / "n1/horae.toml").read_text())["peers"]) == nodes
-        return nodes
-
-    node.backend.open_session(n1 := node.address.removeprefix("http://"))
-    node.backend.add_peer("n2").open_session("127.0.0.1:1")
-    for name, address in {"own": n1, "other": "10.0.0.1"}.items():
-        run("cluster", "init", f"n1={address}:7100", "n2=127.0.0.1:1", "--dir", str(tmp_path / name), "--name", name)
-    contexts_path().unlink()
-    before = read_inventory(tmp_path / "own")
-    assert listed("other", "remove", "n2") == ["n1", "n2"]
-    assert listed("own", "remove", "n2") == ["n1"]
-    assert listed("own", "add", "n2", "--raft", "127.0.0.1:7101") == ["n1", "n2"]
-    assert read_inventory(tmp_path / "own") == before
-    assert listed("own", "remove", "n2") == ["n1"]
-    run("cluster", "init-node", "n3=c", "--replaces", "n2", "--dir", str(tmp_path / "own"))

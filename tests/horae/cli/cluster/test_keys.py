@@ -2,9 +2,7 @@
 
 import fcntl
 import os
-import shutil
 import stat
-from datetime import timedelta
 from itertools import pairwise
 from pathlib import Path
 
@@ -13,7 +11,6 @@ import pytest
 from click.testing import Result
 
 from horae.cli.cluster import rotation
-from horae.cli.cluster.directory import Inventory, create_cluster
 from node.base.keyring import Keyring, read_keyring
 from statemachine.model.records import Secret
 from statemachine.protocol.commands import DeleteSecret, ExpireSession, PutSecret
@@ -80,19 +77,6 @@ def test_each_step_shares_a_key_with_the_previous_one(fleet: Fleet) -> None:
     assert {stat.S_IMODE(path.stat().st_mode) for path in (fleet.file, archive)} == {0o640}
     shown = fleet.horae("cluster", "keys", "status", "-o", "table").stdout
     assert shown.count(fleet.copied[-1].cluster_secret.fingerprints[0]) == 3
-
-
-def test_rotation_updates_the_node_directories_of_cluster_init(fleet: Fleet, tmp_path: Path) -> None:
-    directory = tmp_path / "cluster"
-    inventory = Inventory(data_dir="data", extra_hosts=[], nodes={})
-    for number in (1, 2, 3):
-        inventory.add(f"n{number}=10.0.0.{number}")
-    create_cluster(directory, inventory, timedelta(days=1))
-    shutil.rmtree(directory / "n3")
-    fleet.file = fleet.file.replace(directory / "secret")
-    fleet.rotate()
-    assert [read_keyring(directory / name / "secret") for name in ("n1", "n2")] == [fleet.copied[-1]] * 2
-    assert not (directory / "n3").exists()
 
 
 def test_backup_commands_name_the_key_that_the_secrets_need(fleet: Fleet, tmp_path: Path) -> None:

@@ -51,7 +51,7 @@ def test_removal_revokes_sessions_tokens_and_their_descendants(horae: Horae, ali
 def test_a_token_whose_id_has_no_key_keeps_its_stored_owner(horae: Horae, server: Server, alice: str) -> None:
     owner_key = create(horae, alice, "first").split("_")[1].partition("-")[2]
     token_id = "0" * 26
-    text = new_token(token_id, bytes(SECRET_BYTES))
+    text = new_token(token_id, bytes(SECRET_BYTES), "c")
     token = Token(token_id=token_id, name="stored", role="admin", digest=token_digest(text), owner_key=owner_key)
     server.backend.apply(CreateToken(now_ms=0, token=token))
     assert create(horae, text, "child").split("_")[1].endswith(f"-{owner_key}")

@@ -32,6 +32,7 @@ insecure = true
 tls_cert = "/cert.pem"
 tls_key = "/key.pem"
 tls_ca = "/ca.pem"
+tls_days = 30
 raft_tls_cert = "/raft.pem"
 raft_tls_key = "/raft.key"
 raft_tls_ca = "/raft-ca.pem"
@@ -90,6 +91,8 @@ n2 = "127.0.0.1:7102"
 [tags]
 zone = "eu"
 """
+OWN_CERTIFICATE = 'tls_ca = "/ca.pem"\ntls_ca_key = "/ca.key"\ntls_names = "horae.test"\n'
+"""Settings that exclude the certificates in WHOLE."""
 LEAST = 'data_dir = "/d"\nnode_id = "n1"\ncluster_secret_file = "/s"\nslots = 8\npeers = {n1 = "127.0.0.1:7101"}\n'
 
 
@@ -105,7 +108,7 @@ def horae(*arguments: str, environment: dict[str, str] | None = None) -> Result:
 
 def test_every_setting_can_be_in_a_file(served: list[ServeSettings], file: Path) -> None:
     file.write_text(WHOLE)
-    keys = {name.replace("-", "_") for name in tomllib.loads(WHOLE)}
+    keys = {name.replace("-", "_") for name in tomllib.loads(WHOLE) | tomllib.loads(OWN_CERTIFICATE)}
     assert keys == {field.name for field in fields(ServeSettings)}, "name every setting in this test"
     assert horae("--config", str(file)).exit_code == 7
     default = ServeSettings(
@@ -113,10 +116,14 @@ def test_every_setting_can_be_in_a_file(served: list[ServeSettings], file: Path)
     )
     [settings] = served
     same = {name for name, value in asdict(settings).items() if value == getattr(default, name)}
-    assert not same
+    assert same == {"bootstrap", "tls_ca_key", "tls_names"}
     assert (settings.peers, settings.tags) == ({"n1": "127.0.0.1:7101", "n2": "127.0.0.1:7102"}, {"zone": "eu"})
-    assert (settings.data_dir, settings.keep_days, settings.bootstrap) == (Path("/d"), 7.5, True)
+    assert (settings.data_dir, settings.keep_days) == (Path("/d"), 7.5)
     assert settings.audit_log == Path("-")
+
+    file.write_text(LEAST + OWN_CERTIFICATE)
+    assert horae("--config", str(file)).exit_code == 7
+    assert (served[1].tls_ca_key, served[1].tls_names) == (Path("/ca.key"), "horae.test")
 
 
 def test_precedence_is_flag_then_environment_then_file(served: list[ServeSettings], file: Path) -> None:

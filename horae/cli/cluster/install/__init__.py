@@ -1,0 +1,1 @@
+"""Installing a cluster: founding it on one machine, and joining the others."""
