@@ -99,6 +99,30 @@ async def test_default_release_survives_a_lost_leader_and_a_rolling_upgrade(rele
         assert (await client.job(job["job_id"]))["name"] == "tick"
 
 
+async def test_release_that_lost_its_volumes_does_not_start_empty(release: Release) -> None:
+    await release.apply(members=ONE_MEMBER)
+    release.kubectl("wait", "--for=create", "configmap/horae-founded", f"--timeout={TIMEOUT_S}s")
+
+    async def assert_waits() -> None:
+        async def has_logged() -> bool:
+            return "check that its disk is mounted" in release.member_logs()
+
+        await until("the member to wait for a leader", has_logged, TIMEOUT_S)
+        assert "founding member" not in release.member_logs()
+
+    release.kubectl("exec", "horae-0", "--", "mv", "/var/lib/horae/data", "/var/lib/horae/lost")
+    release.kubectl("delete", "pod", "horae-0")
+    await assert_waits()
+    release.uninstall()
+    await release.apply(members=ONE_MEMBER, wait=False)
+    await assert_waits()
+
+    release.uninstall()
+    release.kubectl("delete", "configmap", "horae-founded")
+    await release.apply(members=ONE_MEMBER)
+    assert "founding member" in release.member_logs()
+
+
 async def test_workers_join_report_their_load_and_drain_on_scale_down(release: Release) -> None:
     workers = {"enabled": True, "replicas": 1, "slots": 1, "settings": {"allow_commands": True}}
     await release.apply(members=ONE_MEMBER, workers=workers)

@@ -48,17 +48,22 @@ class Release:
     def kubectl(self, *arguments: str) -> str:
         return kubectl("-n", self.namespace, *arguments)
 
-    async def apply(self, **values: Any) -> None:
+    async def apply(self, *, wait: bool = True, **values: Any) -> None:
         """Install or upgrade the release with exactly these values, and wait until all pods are updated and ready."""
         command = ("helm", "upgrade", "--install", "horae", str(CHART), "-n", self.namespace, "--reset-values")
-        wait = ("--wait", f"--timeout={TIMEOUT_S}s")
-        await asyncio.to_thread(run, *command, *wait, "-f", "-", stdin=json.dumps(values))
+        waiting = ("--wait", f"--timeout={TIMEOUT_S}s") if wait else ()
+        await asyncio.to_thread(run, *command, *waiting, "-f", "-", stdin=json.dumps(values))
 
     def uninstall(self) -> None:
         run("helm", "uninstall", "horae", "-n", self.namespace, "--ignore-not-found", "--cascade=foreground")
         # Helm 4.2's --wait sometimes fails at once, while a resource is still terminating.
         kinds = "statefulsets,deployments,pods,services"
         self.kubectl("wait", "--for=delete", kinds, "--all", f"--timeout={TIMEOUT_S}s")
+
+    def member_logs(self) -> str:
+        selector = "app.kubernetes.io/component=member"
+        running = self.kubectl("get", "pods", "-l", selector, "--field-selector=status.phase=Running", "-o", "name")
+        return "".join(self.kubectl("logs", pod) for pod in running.split())
 
     def secret(self, name: str, key: str) -> str:
         return base64.b64decode(json.loads(self.kubectl("get", "secret", name, "-o", "json"))["data"][key]).decode()

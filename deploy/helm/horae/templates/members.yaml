@@ -58,8 +58,11 @@ spec:
       containers:
         - name: horae
           {{- include "horae.container" . | nindent 10 }}
-          # The peers always list every member, so --bootstrap has no effect while any of them has data or is down.
-          args: [serve, --config, /etc/horae/horae.toml{{ if dig "bootstrap" true $values.settings }}, --bootstrap{{ end }}]
+          args: [serve, --config, /etc/horae/horae.toml]
+          # The last source wins, so HORAE_BOOTSTRAP is true only until the cluster exists. See founding.yaml.
+          envFrom:
+            - configMapRef: {name: {{ $name }}-new}
+            - configMapRef: {name: {{ $name }}-founded, optional: true}
           env:
             - name: HORAE_NODE_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -28,11 +28,11 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects: [{kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}]
 ---
-# This is not a hook: `helm install --wait` would wait for the workers first. A Job is immutable, so its name changes.
+# This is not a hook: `helm install --wait` would wait for the workers first.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-{{ list .Release.Revision .Chart.Version .Values | toJson | sha256sum | trunc 8 }}
+  name: {{ $name }}-{{ include "horae.jobSuffix" . }}
   labels: {{- include "horae.labels" . | nindent 4 }}
 spec:
   template:
