@@ -60,7 +60,7 @@ def test_five_commands_install_a_cluster_and_the_same_line_replaces_a_host(machi
     assert "used up" in first.run(line.replace("10.0.0.1", "10.0.0.2")).stderr
     first.output(second.output(block("install.md", "cluster invite")))
     third.output("systemctl stop horae")
-    assert json.loads(own.output("horae job run kept --wait"))["state"] == "succeeded"
+    assert json.loads(own.output("horae job run kept --wait -o json"))["state"] == "succeeded"
 
 
 def test_service_runs_from_other_directories(machines: list[Systemd]) -> None:
