@@ -84,11 +84,9 @@ class Driver:
 
     def _deliver(self, ready: Ready) -> None:
         ready = self._disk_monitor.completed(ready)
-        self._server.deliver(
-            replace(
-                ready, status=replace(ready.status, peer_errors=self._peers.errors(), dns_error=self._peers.dns_error)
-            )
-        )
+        peers = self._peers
+        status = replace(ready.status, peer_errors=peers.errors(), links=peers.qualities, dns_error=peers.dns_error)
+        self._server.deliver(replace(ready, status=status))
 
     def _send(self, messages: Sequence[Outgoing]) -> None:
         """Send and flush, so that immediate messages travel while this node writes to disk."""

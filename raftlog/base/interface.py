@@ -186,6 +186,15 @@ class Damage(NamedTuple):
     reason: str
 
 
+class LinkQuality(Struct, frozen=True, kw_only=True):
+    """The kernel's measurements of the link to a peer."""
+
+    loss: float = 0.0
+    """The part of the recent packets to the peer that were lost, or 0 unless the loss is high and lasts."""
+    round_trip_s: float = 0.0
+    """0 without a connection."""
+
+
 class LogStatus(Struct, frozen=True, kw_only=True):
     """This node's view of the cluster. It may be stale as soon as it is read."""
 
@@ -237,6 +246,8 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """The other members to which this node has no connection."""
     peer_errors: dict[str, str | None] = {}
     """Last connection error by peer, or None if connected. A learner is listed only while it is connected."""
+    links: dict[str, LinkQuality] = {}
+    """The quality of the link to each peer."""
     dns_error: str = ""
     """The DNS error for the name of a connected peer, or empty."""
     joined: bool = True

@@ -14,6 +14,7 @@ from raftlog.base.messages import Message, decode_message, encode_message
 from raftlog.base.wire import FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, FrameTooLarge, WireError, pack, unpack
 from raftlog.transport.auth import MAC_BYTES, AcceptorHandshake, DialerHandshake, SecretRejected, Session
 from raftlog.transport.framed_socket import FramedSocket
+from raftlog.transport.link_meter import TcpCounters
 from raftlog.transport.tls import TlsLayer
 from raftlog.transport.tls_socket import TlsFramedSocket
 
@@ -90,6 +91,9 @@ class Connection:
     @property
     def is_closed(self) -> bool:
         return self._socket.is_closed
+
+    def tcp_counters(self) -> TcpCounters | None:
+        return self._socket.tcp_counters()
 
     def deadline_s(self, timeout_s: float) -> float:
         """Return the time at which the connection times out: `timeout_s` after it opened or last received data.

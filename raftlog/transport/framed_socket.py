@@ -10,6 +10,7 @@ from typing import Protocol
 
 from raftlog.base.errors import MessageRejected
 from raftlog.base.wire import FrameParser, WireError, frame
+from raftlog.transport.link_meter import TcpCounters, read_counters
 
 RECEIVE_BYTES = 256 * 1024
 RECEIVES_MAX = 8
@@ -61,6 +62,9 @@ class FramedSocket:
     def raise_frame_limit(self, frame_bytes_max: int) -> None:
         """Raise the size limit in both directions, starting with the next frame."""
         self._parser.limit_bytes = frame_bytes_max
+
+    def tcp_counters(self) -> TcpCounters | None:
+        return read_counters(self._sock)
 
     def on_ready(self, mask: int) -> None:
         if self.is_closed:

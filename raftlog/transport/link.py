@@ -4,7 +4,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from raftlog.base.addresses import Address, Target
+from raftlog.base.interface import LinkQuality
 from raftlog.transport.connection import Connection
+from raftlog.transport.link_meter import LinkMeter
 
 PING_PERIOD_S = 1.0
 """Keepalive interval. Connections between followers carry no other regular traffic and would time out."""
@@ -34,6 +36,7 @@ class Link:
     """The reason for the last failure, kept to avoid logging it twice in a row."""
     tried: dict[Address, set[Target]] = field(default_factory=dict)
     """For each DNS name, the targets dialled in the current round."""
+    meter: LinkMeter = field(default_factory=LinkMeter)
 
     @property
     def live(self) -> Connection | None:
@@ -66,6 +69,11 @@ class Link:
         self.connection = connection
         self.epoch = epoch
         self.failure = ""
+        self.meter.on_connected()
+
+    def measure(self, now_s: float) -> LinkQuality:
+        connection = self.live
+        return self.meter.measure(None if connection is None else connection.tcp_counters(), now_s)
 
     def failed(self, reason: str, now_s: float, jitter: float, *, lasted_s: float = 0.0) -> None:
         """Schedule the next dial with exponential backoff and `jitter` (0 to 1).

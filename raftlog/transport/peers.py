@@ -16,12 +16,14 @@ from secrets import token_bytes
 from typing import Protocol
 
 from raftlog.base.addresses import Address, Resolver, Target, numeric_target, parse_address, stream_socket
+from raftlog.base.interface import LinkQuality
 from raftlog.base.members import NODE_ID_LENGTH_MAX, Members
 from raftlog.base.messages import Message
 from raftlog.base.wire import FrameTooLarge
 from raftlog.transport.auth import NONCE_BYTES, AcceptorHandshake, Credentials, DialerHandshake
 from raftlog.transport.connection import Connection, Versions
 from raftlog.transport.link import PING_PERIOD_S, Link
+from raftlog.transport.link_meter import SAMPLE_EVERY_S
 from raftlog.transport.listener import Listener
 from raftlog.transport.log_throttle import ThrottledLog
 from raftlog.transport.tls import RaftTls, TlsLayer
@@ -90,6 +92,9 @@ class Peers:
         self._refresh_at_s = 0.0
         self.dns_error = ""
         """The DNS error for the name of a connected peer, or empty."""
+        self._measure_at_s = 0.0
+        self.qualities: dict[str, LinkQuality] = {}
+        """The last measurement of each link."""
         selector.register(self._resolver.wakeup, selectors.EVENT_READ, self._on_resolved)
 
     def errors(self) -> dict[str, str | None]:
@@ -152,6 +157,9 @@ class Peers:
             self._tls.turn(now_s)
         if now_s >= self._refresh_at_s:
             self._refresh_names(now_s)
+        if now_s >= self._measure_at_s:
+            self._measure_at_s = now_s + SAMPLE_EVERY_S
+            self.qualities = {peer: link.measure(now_s) for peer, link in self._links.items()}
         secrets = self._credentials.secrets()
         for link in [*self._links.values()]:
             if (live := link.live) and live.session and live.session.secret not in secrets:

@@ -15,6 +15,7 @@ from chaos.history.events import VoteSent
 from chaos.sim.environment.virtual_loop import VirtualHandle, VirtualLoop
 from chaos.sim.plan import Plan
 from raftlog.base.config import RaftConfig
+from raftlog.base.interface import LinkQuality
 from raftlog.base.messages import (
     Message,
     PreVoteRequest,
@@ -182,6 +183,19 @@ class Network:
         handle = self._loop.call_at(arrival_s, self._arrive, connection, target, message, context=NO_PROCESS)
         if link in self._bytes_per_s:
             connection.queued.setdefault(target, deque()).append(Queued(handle, arrival_s, unthrottled_s, message))
+
+    def qualities(self, name: str) -> dict[str, LinkQuality]:
+        """Return what the node's kernel would measure on each of its connections. No single packets are lost."""
+        return {
+            connection.other(name): LinkQuality(round_trip_s=self._round_trip_s(connection))
+            for connection in self.connections.values()
+            if connection.alive and name in connection.ends
+        }
+
+    def _round_trip_s(self, connection: Connection) -> float:
+        lag_s = self._lag_s[connection.ends] + self._lag_s[connection.ends[::-1]]
+        queued_s = sum(max(until_s - self._loop.now_s, 0.0) for until_s in connection.busy_until_s.values())
+        return lag_s + queued_s
 
     def _queued_s(self, connection: Connection, link: Link, size: int) -> float:
         """Return the seconds until the last byte of a message has been sent."""

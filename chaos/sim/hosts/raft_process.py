@@ -12,6 +12,8 @@ from collections.abc import Callable
 from contextvars import Context
 from typing import Any, NamedTuple, cast
 
+from msgspec.structs import replace
+
 from chaos.sim.environment.disk import SimulatedMachine
 from chaos.sim.environment.virtual_loop import Process, VirtualHandle, VirtualLoop
 from chaos.sim.environment.world import World
@@ -117,6 +119,10 @@ class RaftProcess:
         self._address = str(socket_path(machine.directory))
         self._loop.unix_listeners[self._address] = self._accept
 
+    def _deliver(self, ready: Ready) -> None:
+        status = replace(ready.status, links=self._network.qualities(self.name))
+        self._service.deliver(replace(ready, status=status))
+
     def _charge(self) -> None:
         self._charged_s += APPLY_S
 
@@ -161,7 +167,7 @@ class RaftProcess:
             return
         self._network.send(self.name, ready.immediate)
         if self._committing:
-            self._service.deliver(ready)
+            self._deliver(ready)
             self._wake_at_deadline()
             return
         slow_s = self.slow_s if self.disk.has_writes() else 0.0
@@ -217,7 +223,7 @@ class RaftProcess:
             self._crash_at(HALF_SENT)
             return
         self._network.send(self.name, ready.held)
-        self._service.deliver(self.node.refreshed(ready))
+        self._deliver(self.node.refreshed(ready))
         if self._inbox:
             self.wake()
         self._wake_at_deadline()
