@@ -322,6 +322,14 @@ class JobPageResponse(PageResponse[JobResponse], frozen=True, kw_only=True):
     scanned: Annotated[Count | UnsetType, doc("On an empty page with a cursor, the jobs that did not match.")] = UNSET
 
 
+class FindingKeyResponse(ResponseBody, frozen=True, kw_only=True):
+    """A reference to another finding in the same list."""
+
+    code: Annotated[FindingCode, doc("Its type.")]
+    node: Annotated[str | None, doc("Its node, if any.")]
+    team: Annotated[str | None, doc("Its team, if any.")]
+
+
 class FindingResponse(ResponseBody, frozen=True, kw_only=True):
     """A cause, or a fact that bears on it. Times in its text are RFC 3339 in UTC."""
 
@@ -334,6 +342,10 @@ class FindingResponse(ResponseBody, frozen=True, kw_only=True):
     attempt: Annotated[int | None, doc("An attempt of that run whose log may show the cause.")]
     node: Annotated[str | None, doc("The node that a finding about the cluster concerns, if any.")]
     team: Annotated[str | None, doc("The team that a finding about the cluster concerns, if any.")]
+    caused_by: Annotated[
+        FindingKeyResponse | None,
+        doc("The root cause, if this finding about the cluster is a consequence. Only the root cause has a remedy."),
+    ]
 
 
 class ExplanationResponse(ResponseBody, frozen=True, kw_only=True):
@@ -821,7 +833,9 @@ class VerdictResponse(ResponseBody, frozen=True, kw_only=True):
     cluster_id: Annotated[str, doc("Cluster ID.")]
     quorum: Annotated[bool, doc("True if the node's data is current. Otherwise, findings about jobs are omitted.")]
     severity: Annotated[Severity, doc("Severity of the worst finding, or `ok` if there is none.")]
-    findings: Annotated[list[FindingResponse], doc("The current problems, most severe first.")]
+    findings: Annotated[
+        list[FindingResponse], doc("The root causes, most severe first, each followed by its consequences.")
+    ]
 
 
 class MembersResponse(ResponseBody, frozen=True, kw_only=True):

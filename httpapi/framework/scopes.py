@@ -37,6 +37,7 @@ TEAM_NODE_FIELDS = frozenset((
 TEAM_FINDINGS = frozenset((
     "no_quorum", "quorum_at_risk", "node_draining", "runs_held", "workers_unavailable", "clock_skew", "clock_jump",
     "disk_full", "disk_slow", "rebuilding", "corruption_alarm", "upgrade_unfinished", "cluster_paused", "tick_overdue",
+    "outage",
 ))  # fmt: skip
 """The findings whose text a team token sees, besides its own. Others may quote a path, an address or another team."""
 
@@ -218,7 +219,7 @@ def visible_verdict(verdict: Verdict) -> dict[str, Any]:
         if caller_team() is not None and one["team"] is None and one["code"] not in TEAM_FINDINGS:
             subject = f"Node {one['node']}" if one["node"] else "The cluster"
             one["message"] = f"{subject} has a problem: {one['code'].replace('_', ' ')}."
-            one["remedy"] = "Tell the cluster's operators, who can see the details."
+            one["remedy"] = None if one["caused_by"] else "Tell the cluster's operators, who can see the details."
     return body
 
 

@@ -1,11 +1,12 @@
 """Findings about the members, from what each of them knows. No message depends on the member that is asked."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from statistics import median_low
 
 from node.base.clock import rfc3339
 from node.base.version_hold import HOLD_REMEDY, describe_hold
 from node.base.wording import plural
+from node.explain.links import check_links, lossy_links, other_end
 from node.explain.member import SPACE_REMEDY
 from node.interface.cluster import ClusterView
 from node.interface.explanations import Finding, error, warning
@@ -22,7 +23,11 @@ KEYS_REMEDY = "Run `horae cluster keys status`, and see docs/runbooks/rotate-key
 
 def check_cluster(view: ClusterView, reports: Mapping[str, Report], clocks_ms: Mapping[str, int]) -> Iterator[Finding]:
     """Yield the members' own findings and those that follow from the status. `clocks_ms` are their wall clocks."""
-    yield from _availability(view, reports)
+    losses = lossy_links(reports)
+    lossy = list(check_links(losses))
+    reported = list(_reported(view, reports, {finding.node for finding in lossy}))
+    yield from lossy
+    yield from _availability(view, reported, {sender for sender, _ in losses})
     for node in view.nodes:
         yield from _node(node)
     yield from _integrity(view)
@@ -40,27 +45,38 @@ def check_cluster(view: ClusterView, reports: Mapping[str, Report], clocks_ms: M
         yield warning("cluster_paused", message, "Run `horae cluster resume` when ready (docs/runbooks/pause.md).")
 
 
-def _availability(view: ClusterView, reports: Mapping[str, Report]) -> Iterator[Finding]:
-    """Yield the reported findings, with one `member_down` in place of all that concern a silent member."""
-    reported = [
-        Finding(code=code, severity=severity, node=node, message=message, remedy=remedy)
-        for report in reports.values()
-        for code, severity, node, message, remedy in report.findings
-        # The calls of a lagging member time out through its own fault.
-        if code != "api_unreachable" or all(row[0] != "member_lagging" for row in report.findings)
-    ]
+def _reported(view: ClusterView, reports: Mapping[str, Report], lossy: Collection[str | None]) -> Iterator[Finding]:
+    """Yield the members' own findings, without those that a member's own fault makes it get wrong."""
+    voters = [node for node in view.nodes if node.role in VOTERS]
+    has_majority = view.quorum or 2 * sum(bool(node.reachable) for node in voters) > len(voters)
+    full = {node.node for node in view.nodes if node.disk_low}
+    for reporter, report in reports.items():
+        is_lagging = any(code == "member_lagging" for code, *_ in report.findings)
+        untrue: set[str] = set()
+        if is_lagging:
+            # It only hears from the quorum too late. If there is none, nobody has taken its work.
+            untrue |= {"no_quorum" if has_majority else "member_lagging", "api_unreachable"}
+        if reporter in full or reporter in lossy:
+            untrue |= {"peer_unreachable", "api_unreachable"}
+        for code, severity, node, message, remedy in report.findings:
+            if code not in untrue:
+                cause = other_end(reports, reporter, node) if code == "peer_unreachable" else None
+                yield Finding(code=code, severity=severity, node=node, message=message, remedy=remedy, caused_by=cause)
+
+
+def _availability(view: ClusterView, reported: Sequence[Finding], measuring: set[str]) -> Iterator[Finding]:
+    """Yield the reported findings, with one `member_down` in place of all that concern a silent member.
+
+    The members in `measuring` report lossy links, so they are running even if their sessions lapse.
+    """
     voters = [node for node in view.nodes if node.role in VOTERS]
     # Without a quorum, `live` is None for a connected member whose session has ended, and it cannot open another.
     absent = {node.node for node in voters if node.live is False or not (node.live or node.reachable)}
-    down = absent - {one.node for one in reported if one.code in ("node_not_ready", "no_quorum")} - {view.node}
+    running = {one.node for one in reported if one.code in ("node_not_ready", "no_quorum", "member_lagging")}
+    down = absent - running - measuring - {view.node}
     down -= {node.node for node in voters if node.disk_low and node.reachable}
-    reached = [node for node in voters if node.reachable]
-    if [(node.node, node.disk_low) for node in reached] == [(view.node, True)]:
+    if [(node.node, node.disk_low) for node in voters if node.reachable] == [(view.node, True)]:
         down = set()  # A member with a full disk has closed its connections itself.
-    if view.quorum or 2 * len(reached) > len(voters):  # A lagging member only hears from the quorum too late.
-        lagging = {one.node for one in reported if one.code == "member_lagging"}
-        reported = [one for one in reported if one.code != "no_quorum" or one.node not in lagging]
-        down -= lagging
     yield from (one for one in reported if one.node not in down or not one.code.endswith("_unreachable"))
     for name in down - {alarm.node for alarm in view.alarms if not alarm.rebuilt}:
         causes = (one.message for one in reported if (one.code, one.node) == ("peer_unreachable", name))
@@ -75,8 +91,9 @@ def _availability(view: ClusterView, reports: Mapping[str, Report]) -> Iterator[
 def _node(node: NodeResponse) -> Iterator[Finding]:
     name = node.node
     if node.live is False and node.claims:
-        message = f"Node {name} is down and holds {plural(node.claims, 'run')} until it returns or lease_s ends."
-        yield warning("runs_held", message, f"If its machine is off, run `horae cluster purge {name}`.", name)
+        until = f"until it returns, lease_s ends, or you turn its machine off and run `horae cluster purge {name}`"
+        message = f"Node {name} is down and holds {plural(node.claims, 'run')} {until}."
+        yield warning("runs_held", message, "See docs/runbooks/restart.md.", name)
     if node.draining:
         remedy = f"Run `horae cluster drain {name} --undo` after the maintenance."
         yield warning("node_draining", f"Node {name} is draining.", remedy, name)

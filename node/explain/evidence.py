@@ -3,10 +3,9 @@
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import get_args
 
 from node.cron.schedule import Schedule
-from node.interface.explanations import Finding, Severity
+from node.interface.explanations import SEVERITIES, Finding, Severity
 from node.policy.excluded_days import ExcludedDays, excluded_days
 from node.policy.make_up import MakeUp, job_command
 from node.policy.plans import excluded_days_of, make_plan, next_tick_to_run
@@ -17,7 +16,6 @@ from statemachine.queries.read_view import ReadView
 
 LATE_MS = 5_000
 """A shorter delay needs no explanation."""
-_SEVERITIES = get_args(Severity)
 _UNITS_S = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))
 
 
@@ -81,12 +79,12 @@ def ranked(findings: Iterable[Finding]) -> list[Finding]:
     first: dict[str, Finding] = {}
     for finding in findings:
         first.setdefault(finding.code, finding)
-    return sorted(first.values(), key=lambda finding: -_SEVERITIES.index(finding.severity))
+    return sorted(first.values(), key=lambda finding: -SEVERITIES.index(finding.severity))
 
 
 def worst(findings: Iterable[Finding], at_least: Severity = "ok") -> Severity:
     severities: list[Severity] = [at_least, *(finding.severity for finding in findings)]
-    return max(severities, key=_SEVERITIES.index)
+    return max(severities, key=SEVERITIES.index)
 
 
 def duration(ms: float) -> str:

@@ -19,7 +19,7 @@ DISK_LOW_BYTES = GIB
 """Four times the reserve at which a node rejects writes."""
 DATABASE_FULL_FRACTION = 0.8
 ARCHIVE_LAG_MAX_S = 600
-LOAD_REMEDY = "Check the CPU use and the disks of the members' machines, and read their logs."
+CONNECTED_REMEDY = "Enough members are connected, so see their findings and logs (docs/runbooks/diagnose.md#no-quorum)."
 SPACE_REMEDY = "Add disk space, or keep fewer runs and logs (docs/runbooks/disk-space.md)."
 START_REMEDY = "Start or reconnect the missing members, and keep every data directory (docs/runbooks/diagnose.md)."
 
@@ -33,10 +33,10 @@ def check_raft(status: LogStatus, probe: QuorumProbe, not_ready: str | None) -> 
     elif not status.waiting_reason and not (status.quorum and (probe.is_current or probe.local_cause)):
         reached = [one for one in status.members if one == node or status.peer_errors.get(one, "") is None]
         counts = f"{len(reached)} of {plural(len(status.members), 'member')} ({', '.join(reached) or 'none'})"
-        remedy = LOAD_REMEDY if 2 * len(reached) > len(status.members) else START_REMEDY
+        remedy = CONNECTED_REMEDY if 2 * len(reached) > len(status.members) else START_REMEDY
         yield error("no_quorum", f"Node {node} has no quorum. It reaches {counts}.", remedy, node)
     elif not_ready and node not in status.low_disks:
-        yield error("node_not_ready", f"Node {node} is not ready: {not_ready}.", "Check its load and its log.", node)
+        yield error("node_not_ready", f"Node {node} is not ready: {not_ready}.", "Read its log.", node)
     remedy = "Check that it is running. Then check --peers, DNS, the firewall, the certificates and the cluster secret."
     for peer, cause in status.peer_errors.items():
         if cause:
@@ -46,13 +46,14 @@ def check_raft(status: LogStatus, probe: QuorumProbe, not_ready: str | None) -> 
 def check_lag(node: str, lag: LagMonitor) -> Iterator[Finding]:
     """Yield whether this member has given up its work, and why. Raft reports a slow disk to every member itself."""
     if lag.cause is not None:
-        message = f"Node {node} fell behind the majority (cause: {lag.cause}), so the others do its work."
-        yield warning("member_lagging", message, "Fix the cause. The node returns by itself once it keeps up.", node)
+        # This remedy shows only if no other finding explains the lag.
+        remedy = "No cause was measured. Read its log. The node returns by itself once it keeps up."
+        yield warning("member_lagging", f"Node {node} fell behind the majority and gave up its work.", remedy, node)
     if lag.cause == "cpu" or lag.is_short_of_cpu:
         remedy = "Raise its CPU limit, add cores, or move other workloads off its machine."
         yield warning("cpu_starved", f"Node {node} does not get enough CPU time.", remedy, node)
     if lag.cause == "network":
-        remedy = "Check its bandwidth, latency and packet loss. For distant members, raise --timeout-scale."
+        remedy = "Check its bandwidth and latency. For distant members, raise --timeout-scale."
         yield warning("link_slow", f"The network between {node} and the other members is slow.", remedy, node)
 
 

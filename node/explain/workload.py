@@ -3,8 +3,9 @@
 A problem with a team's own targets or workers is only a warning, so that it does not page the operators.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
+from node.base.clock import rfc3339
 from node.base.wording import plural
 from node.interface.cluster import ClusterView
 from node.interface.explanations import Finding, error, warning
@@ -25,11 +26,10 @@ from statemachine.queries.read_view import ReadView
 TASK_WAIT_MAX_S = 300
 TEAM_CAUSES = ("team_quota", "no_matching_node", "target_type_disabled", "slow_target")
 """Obstacles that a team can meet on an idle cluster."""
-OVERLOAD_REMEDY = (
-    "The cluster may be overloaded. Add cores if the nodes are busy, add workers or slots if the targets are "
-    "slow, or pause some jobs (docs/concepts/how-it-works.md#overload)."
-)
 EXPLAIN_REMEDY = "Run `horae job list --health late` and `horae job explain JOB`."
+LATE_REMEDY = "`horae job explain JOB` says what a run waited for. See also docs/concepts/how-it-works.md#overload."
+RECENT_MINUTES = 2
+"""Minutes whose start delays are checked. The current one may have no results yet."""
 
 
 def check_workload(view: ReadView, cluster: ClusterView, team: str | None, now_ms: int) -> Iterator[Finding]:
@@ -63,11 +63,25 @@ def check_workload(view: ReadView, cluster: ClusterView, team: str | None, now_m
         return
     if count := healths["late"]:
         yield warning("jobs_late", f"{plural(count, 'job is', 'jobs are')} late.", EXPLAIN_REMEDY, team=team)
-    minutes = view.activity(LAST_HOUR, team, now_ms)[-2:]  # The current one may have no results yet.
+    minutes = view.activity(LAST_HOUR, team, now_ms)[-RECENT_MINUTES:]
     delay_ms = max((percentile_ms(one.activity.delays, 50) or 0 for one in minutes if one.activity), default=0)
     if delay_ms > OVERDUE_AFTER_MS:
         message = f"Recent runs waited a median of {delay_ms / 1000:,.0f} s to start."
-        yield warning("started_late", message, OVERLOAD_REMEDY, team=team)
+        yield warning("started_late", message, LATE_REMEDY, team=team)
+
+
+def check_outage(view: ReadView, found: Iterable[Finding], now_ms: int) -> Iterator[Finding]:
+    """Yield the last period without scheduling, if it is long and recent enough to explain late work in `found`."""
+    if not any(one.code in ("tick_overdue", "started_late") and one.team is None for one in found):
+        return
+    recent_ms = LAST_HOUR.starts(now_ms)[-RECENT_MINUTES]
+    for period in sorted((*view.outages(), *view.cluster_pauses()), key=lambda period: -period.since_ms):
+        until_ms = period.until_ms or 0
+        if until_ms >= recent_ms and until_ms - period.since_ms > OVERDUE_AFTER_MS:
+            state = "unavailable" if period.kind == "outage" else "paused"
+            message = f"The cluster was {state} from {rfc3339(period.since_ms)} to {rfc3339(until_ms)}."
+            yield warning("outage", message, "The runs of that time start late. This finding ends within two minutes.")
+            return
 
 
 def check_tick(view: ReadView, obstacles: Obstacles, tick: DueTick) -> Finding | None:
@@ -76,7 +90,7 @@ def check_tick(view: ReadView, obstacles: Obstacles, tick: DueTick) -> Finding |
         return None  # Catch-up waits for the job's own runs, or the tick has been fired.
     overdue = f"more than {OVERDUE_AFTER_MS // 1000} s overdue"
     if not _is_blocked_by_team(view, obstacles, view.last_tick_run(tick.job_id, tick.due_ms)):
-        return error("tick_overdue", f"Ticks are {overdue}.", OVERLOAD_REMEDY)
+        return error("tick_overdue", f"Ticks are {overdue}.", LATE_REMEDY)
     message = f"Ticks of team {tick.team} are {overdue}, because its earlier runs cannot start."
     return warning("tick_overdue", message, EXPLAIN_REMEDY, team=tick.team)
 

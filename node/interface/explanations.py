@@ -2,11 +2,13 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, get_args
 
 from statemachine.model.records import WaitCause
 
 Severity = Literal["ok", "info", "warning", "error"]
+SEVERITIES: tuple[Severity, ...] = get_args(Severity)
+"""The least severe first."""
 JobCode = Literal[
     # The job or the cluster is stopped.
     "job_paused", "paused_on_failure", "cluster_paused", "quarantined", "job_deleted",
@@ -28,7 +30,7 @@ ClusterCode = Literal[
     # Members
     "no_quorum", "member_down", "quorum_at_risk", "node_not_ready", "peer_unreachable", "api_unreachable",
     "node_draining", "node_stalled", "runs_held", "workers_unavailable", "clock_skew", "clock_jump",
-    "member_lagging", "cpu_starved", "link_slow",
+    "member_lagging", "cpu_starved", "link_slow", "link_lossy",
     # Storage
     "disk_full", "disk_low", "disk_slow", "database_filling", "database_fragmented", "state_mismatch", "rebuilding",
     "corruption_alarm", "archive_files_missing", "archive_failed", "archive_behind", "backup_failed", "backup_overdue",
@@ -41,11 +43,21 @@ ClusterCode = Literal[
     # Work
     "cluster_paused", "tick_overdue", "started_late", "jobs_late", "runs_unplaceable", "wrong_next_tick", "quarantined",
     "destination_unavailable", "target_unreachable", "no_task_worker", "task_workers_busy", "notification_failed",
+    "outage",
     # The outside view of `horae doctor`
     "server_unavailable", "different_clusters", "no_matching_node",
 ]  # fmt: skip
 """Each code is documented in docs/runbooks/diagnose.md."""
 FindingCode = Literal[JobCode, ClusterCode]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class FindingKey:
+    """The identity of a finding about the cluster."""
+
+    code: FindingCode
+    node: str | None = None
+    team: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -62,6 +74,12 @@ class Finding:
     """The attempt of `run_id` whose log may show the cause."""
     node: str | None = None
     team: str | None = None
+    caused_by: FindingKey | None = None
+    """The root cause, if this finding about the cluster is one of its consequences (node/explain/causes.py)."""
+
+    @property
+    def key(self) -> FindingKey:
+        return FindingKey(code=self.code, node=self.node, team=self.team)
 
 
 def warning(code: ClusterCode, message: str, remedy: str, node: str | None = None, team: str | None = None) -> Finding:
@@ -76,7 +94,7 @@ def error(code: ClusterCode, message: str, remedy: str, node: str | None = None,
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Verdict:
-    """The cluster's findings, most severe first. See VerdictResponse for the fields."""
+    """The cluster's root causes, each followed by its consequences. See VerdictResponse for the fields."""
 
     node: str
     cluster_id: str

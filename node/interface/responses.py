@@ -139,6 +139,7 @@ class IntervalResponse(ResponseBody, frozen=True, kw_only=True):
     dead: Annotated[Count | None, doc("Runs that ended dead.")] = None
     retried: Annotated[Count | None, doc("Attempts that failed and were to be retried.")] = None
     skipped: Annotated[Count | None, doc("Runs that were skipped. A range of skipped ticks is one run.")] = None
+    missed_ticks: Annotated[Count | None, doc("Ticks that were skipped as `misfire` or `deadline`.")] = None
     cancelled: Annotated[Count | None, doc("Runs that were cancelled.")] = None
     start_delay_p50_ms: Annotated[Count | None, doc("Median start delay, to within 7%. Null if no run started.")] = None
     start_delay_p99_ms: Annotated[Count | None, doc("99th percentile of the start delay.")] = None

@@ -160,6 +160,7 @@ def _statistics(interval: Interval) -> IntervalResponse:
         dead=activity.dead,
         retried=activity.retried,
         skipped=activity.skipped,
+        missed_ticks=activity.missed,
         cancelled=activity.cancelled,
         start_delay_p50_ms=percentile_ms(activity.delays, 50),
         start_delay_p99_ms=percentile_ms(activity.delays, 99),

@@ -20,7 +20,7 @@ class Pace(msgspec.Struct, frozen=True, array_like=True):
     """A member's measurements of how well it keeps up; see lag.py."""
 
     delay_s: float = 0.0
-    """The longest recent delay of its replica."""
+    """The longest recent delay of its replica. It is infinite until the replica has been current once."""
     cpu_share: float = 0.0
     """The part of its time that one of its processes waits for a CPU."""
     round_trip_s: float = 0.0
@@ -35,6 +35,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     findings: list[tuple[Any, Any, str | None, str, str | None]] = []
     """The code, severity, node, message and remedy of each. A later release may send codes that this one lacks."""
     settings: dict[str, str] = {}
+    losses: dict[str, float] = {}
+    """The part of its packets that are lost, for each peer to which its link is lossy."""
 
 
 class Heartbeat(msgspec.Struct, frozen=True, kw_only=True, array_like=True):

@@ -49,11 +49,11 @@ PEAK_CHECKS = 10
 """Checks of which a member reports the worst, so that members that are all slow never seem fast to each other."""
 SLOW_COMMIT_S = 0.5
 SLOW_RESPONSE_S = 0.25
-"""The least delay of a commit, and of this node's own processes, that can explain a lag."""
+"""The least delay of a commit, and of this node's own processes or links, that can explain a lag."""
 
 logger = logging.getLogger(__name__)
 
-Cause = Literal["disk", "cpu", "network"]
+Cause = Literal["disk", "cpu", "network", "unknown"]
 CpuWaits = Callable[[], Sequence[float]]
 """A function that returns the seconds for which each process of the node has waited for a CPU."""
 
@@ -132,13 +132,18 @@ class LagMonitor(NodePart):
         persists = is_late_again or now_s - self._slow_at_s[0] <= SLOW_CHECKS_WITHIN_S
         self.is_behind = starved_s >= BEHIND_S or (delayed_s >= BEHIND_S and persists)
         if self.is_behind:
-            self._give_up_work(now_s, _cause_of(peak, commit_s))
+            self._give_up_work(now_s, _cause_of(peak, commit_s, self._link_round_trip_s()))
         elif self.cause is not None:
             self._recover(now_s)
         # A replica needs one commit to store an entry and one to apply it, even if its last checks were lucky.
-        self._heartbeats.pace = Pace(
-            max(peak.delay_s, 2 * commit_s), sample.cpu_share, self._heartbeats.round_trip_s, self.cause is not None
-        )
+        pace_s = inf if stale_s == inf else max(peak.delay_s, 2 * commit_s)
+        self._heartbeats.pace = Pace(pace_s, sample.cpu_share, self._heartbeats.round_trip_s, self.cause is not None)
+
+    def _link_round_trip_s(self) -> float:
+        """Return the kernel's round trip to the nearest member that is connected. A slow peer does not raise it."""
+        status = self._log.status
+        trips_s = (link.round_trip_s for peer, link in status.links.items() if peer in status.members)
+        return min(filter(None, trips_s), default=0.0)
 
     def _cpu_share(self, now_s: float) -> float:
         """Return the largest part of the last few seconds that a process of this node spent waiting for a CPU."""
@@ -168,14 +173,17 @@ class LagMonitor(NodePart):
     def _majority(self, paces: Mapping[str, Pace], is_faster: Callable[[Pace], bool]) -> bool:
         members = self._log.status.members
         others = [paces[node] for node in members if node in paces and node != self._config.node]
-        return sum(map(is_faster, others)) > len(members) // 2
+        # A member that has never been current, such as one with an empty disk, is idle and could take no work.
+        return sum(pace.delay_s < inf and is_faster(pace) for pace in others) > len(members) // 2
 
     def _give_up_work(self, now_s: float, cause: Cause) -> None:
         if self.cause is None:
             is_relapse = now_s - self._recovered_at_s < RELAPSE_S
             self._recovery_s = min(2 * self._recovery_s, RECOVERY_S_MAX) if is_relapse else RECOVERY_S
             logger.warning("this node lags behind the majority (cause: %s); giving up its buckets and claims", cause)
-        self.cause, self.refuses_claims = cause, True
+        if self.cause is None or cause != "unknown":  # The evidence of a fault that comes and goes still holds.
+            self.cause = cause
+        self.refuses_claims = True
 
     def _recover(self, now_s: float) -> None:
         kept_up_s = now_s - self._slow_at_s[-1]
@@ -198,10 +206,15 @@ class LagMonitor(NodePart):
             return any(unmet(run.team, run.run_on, kind_of_lane(run.lane)) for run in runs)
 
 
-def _cause_of(peak: _Sample, commit_s: float) -> Cause:
+def _cause_of(peak: _Sample, commit_s: float, link_round_trip_s: float) -> Cause:
+    """Return the cause for which there is a measurement, the strongest evidence first."""
     if peak.cpu_share >= STARVED_SHARE:
         return "cpu"
     if commit_s >= SLOW_COMMIT_S:
         return "disk"
+    if link_round_trip_s >= SLOW_RESPONSE_S:
+        return "network"
     # The kernel counts no wait while a signal or a hypervisor stops a process.
-    return "cpu" if peak.response_s >= SLOW_RESPONSE_S else "network"
+    if peak.cpu_share >= RELIEVED_SHARE or peak.response_s >= SLOW_RESPONSE_S:
+        return "cpu"
+    return "unknown"

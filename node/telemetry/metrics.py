@@ -355,10 +355,11 @@ def _keys(view: ReadView, store: KeyStore) -> Iterable[Metric]:
 
 def findings_text(findings: Iterable[Finding]) -> bytes:
     """Return the cluster's findings in Prometheus text format."""
-    registry, text = CollectorRegistry(), "1 for each current finding, as in `horae doctor`."
-    gauge = Gauge("horae_finding", text, ("code", "severity", "node", "team"), registry=registry)
+    registry, text = CollectorRegistry(), "1 for each finding of `horae doctor`. Only a consequence has a `cause`."
+    gauge = Gauge("horae_finding", text, ("code", "severity", "node", "team", "cause"), registry=registry)
     for one in findings:
-        gauge.labels(one.code, one.severity, one.node or "", one.team or "").set(1)
+        cause = one.caused_by.code if one.caused_by else ""
+        gauge.labels(one.code, one.severity, one.node or "", one.team or "", cause).set(1)
     return generate_latest(registry)
 
 

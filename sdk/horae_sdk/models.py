@@ -799,6 +799,135 @@ class EndedRun(TypedDict):
     """Finish time."""
 
 
+class FindingKeyResponse(TypedDict):
+    """A reference to another finding in the same list."""
+
+    code: Literal[
+        "api_unreachable",
+        "archive_behind",
+        "archive_failed",
+        "archive_files_missing",
+        "attempt_failed",
+        "audit_stream_gap",
+        "audit_stream_stalled",
+        "backup_failed",
+        "backup_overdue",
+        "before_creation",
+        "calendar",
+        "cancelled",
+        "certificate_expired",
+        "certificate_expiring",
+        "clock_jump",
+        "clock_skew",
+        "cluster_paused",
+        "connection_error",
+        "connection_refused",
+        "corruption_alarm",
+        "cpu_starved",
+        "database_filling",
+        "database_fragmented",
+        "destination_unavailable",
+        "different_clusters",
+        "disk_full",
+        "disk_low",
+        "disk_slow",
+        "dns_error",
+        "dns_unavailable",
+        "dst",
+        "exit_code",
+        "failing_since_edit",
+        "fired_late",
+        "group_concurrency",
+        "group_paused",
+        "group_rate",
+        "history_expired",
+        "http_status",
+        "jitter",
+        "job_deleted",
+        "job_paused",
+        "jobs_late",
+        "key_file_invalid",
+        "key_missing",
+        "key_rotation_unfinished",
+        "link_lossy",
+        "link_slow",
+        "log_blocked",
+        "made_up",
+        "max_runs",
+        "member_down",
+        "member_lagging",
+        "misfire",
+        "missing_secret",
+        "no_free_slot",
+        "no_matching_node",
+        "no_quorum",
+        "no_record",
+        "no_task_worker",
+        "no_tick",
+        "node_draining",
+        "node_lost",
+        "node_not_ready",
+        "node_run_limit",
+        "node_runs_failed",
+        "node_stalled",
+        "node_unavailable",
+        "nodes_draining",
+        "nodes_unavailable",
+        "not_retryable",
+        "not_started",
+        "notification_failed",
+        "outage",
+        "overlap",
+        "paused_on_failure",
+        "peer_unreachable",
+        "quarantined",
+        "quorum_at_risk",
+        "raft_frozen",
+        "rebuilding",
+        "replaced",
+        "retry_backoff",
+        "run_logs_lost",
+        "run_timeout",
+        "running",
+        "runs_held",
+        "runs_unplaceable",
+        "s3_unavailable",
+        "sandbox",
+        "schedule_ended",
+        "server_unavailable",
+        "settings_differ",
+        "slots_reserved",
+        "slow_target",
+        "sso_unavailable",
+        "start_deadline",
+        "started_late",
+        "state_mismatch",
+        "superseded",
+        "target_not_granted",
+        "target_type_disabled",
+        "target_type_down",
+        "target_unreachable",
+        "task_concurrency",
+        "task_paused",
+        "task_workers_busy",
+        "team_quota",
+        "tick_overdue",
+        "timeout",
+        "tls_error",
+        "tzdata_outdated",
+        "unconfirmed",
+        "upgrade_unfinished",
+        "waiting",
+        "workers_unavailable",
+        "wrong_next_tick",
+    ]
+    """Its type."""
+    node: str | None
+    """Its node, if any."""
+    team: str | None
+    """Its team, if any."""
+
+
 class FindingResponse(TypedDict):
     """A cause, or a fact that bears on it. Times in its text are RFC 3339 in UTC."""
 
@@ -849,6 +978,7 @@ class FindingResponse(TypedDict):
         "key_file_invalid",
         "key_missing",
         "key_rotation_unfinished",
+        "link_lossy",
         "link_slow",
         "log_blocked",
         "made_up",
@@ -937,6 +1067,8 @@ class FindingResponse(TypedDict):
     """The node that a finding about the cluster concerns, if any."""
     team: str | None
     """The team that a finding about the cluster concerns, if any."""
+    caused_by: FindingKeyResponse | None
+    """The root cause, if this finding about the cluster is a consequence. Only the root cause has a remedy."""
 
 
 class ExplanationResponse(TypedDict):
@@ -1167,6 +1299,8 @@ class IntervalResponse(TypedDict):
     """Attempts that failed and were to be retried."""
     skipped: int | None
     """Runs that were skipped. A range of skipped ticks is one run."""
+    missed_ticks: int | None
+    """Ticks that were skipped as `misfire` or `deadline`."""
     cancelled: int | None
     """Runs that were cancelled."""
     start_delay_p50_ms: int | None
@@ -2899,7 +3033,7 @@ class VerdictResponse(TypedDict):
     severity: Literal["error", "info", "ok", "warning"]
     """Severity of the worst finding, or `ok` if there is none."""
     findings: list[FindingResponse]
-    """The current problems, most severe first."""
+    """The root causes, most severe first, each followed by its consequences."""
 
 
 class VerificationResponse(TypedDict):

@@ -7,17 +7,18 @@ A team has a row only for the intervals in which it had something to count.
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from struct import Struct
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 import msgspec
 
+from statemachine.model.cluster_version import OMIT_DEFAULT
 from statemachine.model.limits import (
     ACTIVITY_PRUNED_MAX,
     ACTIVITY_TEAMS_MAX,
     QUEUE_SAMPLE_INTERVAL_MS,
     QUEUE_SAMPLE_MAX,
 )
-from statemachine.model.records import Record, RollupEntry, RunState
+from statemachine.model.records import Record, RollupEntry, RunState, SkipReason
 from statemachine.protocol.codec import decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
@@ -30,6 +31,7 @@ NO_TEAM = ""
 """The team of the total's rows, and of results that count only towards the total."""
 
 _INTERVAL = Struct(">IQ")
+_TOO_LATE = (SkipReason.MISFIRE.value, SkipReason.DEADLINE.value)
 
 
 class Resolution(NamedTuple):
@@ -70,6 +72,8 @@ class Activity(Record, frozen=True, kw_only=True):
     """Only for all teams: how many teams have a row of their own."""
     has_long_queue: bool = False
     """Only for all teams: a sample of the queue was too long to count by team."""
+    missed: Annotated[int, OMIT_DEFAULT] = 0
+    """Ticks that were skipped because they were too late. One skipped run can stand for many."""
 
 
 _NOTHING = Activity()
@@ -92,7 +96,13 @@ def activity_of(entries: Sequence[RollupEntry]) -> Activity:
         cancelled=states[RunState.CANCELLED],
         retried=states[RunState.RETRYING],
         delays=delays,
+        missed=_missed_ticks(entries) if states[RunState.SKIPPED] else 0,
     )
+
+
+def _missed_ticks(entries: Sequence[RollupEntry]) -> int:
+    skipped = (entry for entry in entries if entry.kind == "ended" and entry.state is RunState.SKIPPED)
+    return sum(entry.count for entry in skipped if (entry.reason or "").startswith(_TOO_LATE))
 
 
 def combined(parts: Sequence[Activity]) -> Activity:
@@ -111,6 +121,7 @@ def combined(parts: Sequence[Activity]) -> Activity:
         queued=max([part.queued for part in parts], default=0),
         teams=sum([part.teams for part in parts]),
         has_long_queue=any(part.has_long_queue for part in parts),
+        missed=sum([part.missed for part in parts]),
     )
 
 

@@ -49,6 +49,12 @@ def test_the_overview_leads_from_a_number_to_its_jobs(driver: Chrome) -> None:
         screen.see("No job can start")
         screen.screenshot(SCREENSHOTS / "overview-no-quorum.png")
 
+        backend.log.status_changes["low_disks"] = ("n1",)
+        screen.press("Refresh")
+        screen.see("has no quorum", "[data-code=disk_full] [data-code=no_quorum]")
+        screen.see("1 error", ".tile")
+        screen.screenshot(SCREENSHOTS / "overview-consequences.png")
+
 
 def test_verify_lists_a_lost_tick(driver: Chrome) -> None:
     with guarded_dashboard(driver) as site:

@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, fields
 from functools import partial
-from operator import itemgetter
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 import click
 
@@ -13,7 +13,8 @@ from horae.cli.support.api import CA_HINT, TOKEN_HINT, ClusterUnavailable, Comma
 from horae.cli.support.connection import current_cluster_id, current_tls, current_token
 from horae.cli.support.findings import describe_findings
 from horae.cli.support.output import Json, show
-from node.interface.explanations import Finding, error, warning
+from node.explain.causes import by_cause
+from node.interface.explanations import Finding, FindingKey, error, warning
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient, ClientError
@@ -68,10 +69,10 @@ def doctor(server: str, output: str | None, jobs_max: int | None) -> None:
     from horae_sdk import BadArgument
 
     try:
-        findings, is_available = asyncio.run(_collect(server, jobs_max))
+        found, is_available = asyncio.run(_collect(server, jobs_max))
     except BadArgument as problem:
         raise click.UsageError(str(problem)) from None
-    findings.sort(key=lambda one: (one["severity"] != "error", one["severity"] != "warning"))
+    findings = [asdict(one) for one in by_cause(found)]  # One node may know the cause of what another reports.
     worst = next((one["severity"] for one in findings if one["severity"] != "info"), "ok")
     show({"severity": worst, "findings": findings}, output, lambda _: describe_findings(findings))
     if not is_available:
@@ -79,7 +80,7 @@ def doctor(server: str, output: str | None, jobs_max: int | None) -> None:
     raise SystemExit({"ok": 0, "warning": EXIT_WARNING, "error": CommandFailed.exit_code}[worst])
 
 
-async def _collect(server: str, jobs_max: int | None) -> tuple[list[Json], bool]:
+async def _collect(server: str, jobs_max: int | None) -> tuple[list[Finding], bool]:
     """Return the findings, and False if the cluster is unreachable or has no quorum."""
     import asyncio
 
@@ -109,9 +110,14 @@ async def _collect(server: str, jobs_max: int | None) -> tuple[list[Json], bool]
     with suppress(TimeoutError):
         async with asyncio.timeout(None) as deadline:
             await asyncio.gather(*map(ask, failures))
+    nodes: dict[str, str] = {}
+    if verdicts and failures:
+        async with open_client(next(iter(verdicts))) as client:
+            nodes = await _nodes_by_address(client)
     report = warning if verdicts else error
     outside = [
-        report("server_unavailable", f"{names[url]}: {cause}", remedy) for url, (cause, remedy) in failures.items()
+        report("server_unavailable", f"{names[url]}: {cause}", remedy, nodes.get(urlsplit(names[url]).netloc))
+        for url, (cause, remedy) in failures.items()
     ]
     usable = [address for address, verdict in verdicts.items() if verdict["quorum"]]
     expected = current_cluster_id()[0]
@@ -127,7 +133,7 @@ async def _collect(server: str, jobs_max: int | None) -> tuple[list[Json], bool]
         async with open_client(",".join(usable)) as client:
             with suppress(ClientError):  # for example, with a team's token
                 outside += await _unrunnable_jobs(client, jobs_max)
-    return [*_merged(list(verdicts.values())), *map(asdict, outside)], bool(usable) if verdicts else was_refused
+    return [*_merged(list(verdicts.values())), *outside], bool(usable) if verdicts else was_refused
 
 
 async def _why_not_ready(client: AsyncClient) -> str:
@@ -142,17 +148,37 @@ async def _why_not_ready(client: AsyncClient) -> str:
     return ""
 
 
-def _merged(verdicts: Sequence[Json]) -> list[Json]:
+async def _nodes_by_address(client: AsyncClient) -> dict[str, str]:
+    """Return the node that advertises each HOST:PORT, as far as the contacted node knows."""
+    from horae_sdk import ClientError
+
+    try:
+        status = await client.cluster(consistency="local")
+    except ClientError:
+        return {}
+    return {node["http"]: node["node"] for node in status["nodes"]}
+
+
+def _merged(verdicts: Sequence[Json]) -> list[Finding]:
     """Return each finding once. While there is a majority, a node outside it is trusted only about itself."""
-    merged: list[Json] = []
-    has_majority, key = any(verdict["quorum"] for verdict in verdicts), itemgetter("code", "node", "team")
+    merged: list[Finding] = []
+    own: dict[str | None, set[FindingKey]] = {}
+    has_majority = any(verdict["quorum"] for verdict in verdicts)
     for verdict in sorted(verdicts, key=lambda verdict: -len(verdict["findings"])):
-        known, is_trusted = set(map(key, merged)), verdict["quorum"] or not has_majority
-        new = [one for one in verdict["findings"] if key(one) not in known]
-        merged += [one for one in new if is_trusted or one["node"] == verdict["node"]]
+        findings = [_finding_of(one) for one in verdict["findings"]]
+        own[verdict["node"]] = {one.key for one in findings}
+        known, is_trusted = {one.key for one in merged}, verdict["quorum"] or not has_majority
+        merged += [one for one in findings if one.key not in known and (is_trusted or one.node == verdict["node"])]
     # The others hear only after a few seconds that a node has become ready.
-    own = {verdict["node"]: set(map(key, verdict["findings"])) for verdict in verdicts}
-    return [one for one in merged if one["code"] not in READINESS or key(one) in own.get(one["node"], {key(one)})]
+    return [one for one in merged if one.code not in READINESS or one.key in own.get(one.node, {one.key})]
+
+
+def _finding_of(body: Json) -> Finding:
+    """Read a finding without validation, because a later release may send codes that this one lacks."""
+    known = {field.name: body[field.name] for field in fields(Finding) if field.name in body}
+    cause = known.pop("caused_by", None)
+    key = None if cause is None else FindingKey(code=cause["code"], node=cause["node"], team=cause["team"])
+    return Finding(**known, caused_by=key)
 
 
 async def _unrunnable_jobs(client: AsyncClient, jobs_max: int | None) -> list[Finding]:

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 UNHEALTHY = ("failing", "late", "quarantined")
 OUTCOMES = ("succeeded", "dead", "retried", "skipped", "cancelled")
+LATE_CODES = ("tick_overdue", "started_late")
+"""The findings about late work that no job's health may show."""
 JOBS_SHOWN_MAX = 6
 CAUSE_LENGTH_MAX = 120
 
@@ -78,9 +80,27 @@ def _describe(view: Json, period: str) -> str:
         ("Peak next 24h", _peak(view["forecast"], "peak_24h")),
         ("Cluster", _cluster(view["cluster"])),
     ]
-    return "\n\n".join(
-        filter(None, (_unhealthy(view), _tasks(view), fields(summary), describe_findings(view["findings"])))
-    )
+    problems = list(filter(None, (_unhealthy(view), _tasks(view), _missed(view, period))))
+    parts = (*(problems or [_all_clear(view)]), fields(summary), describe_findings(view["findings"]))
+    return "\n\n".join(filter(None, parts))
+
+
+def _missed(view: Json, period: str) -> str:
+    if not (count := view["total"].get("missed_ticks")):
+        return ""
+    text = f"{plural(count, 'tick was', 'ticks were')} missed and skipped in the last {period}."
+    return f"{click.style(text, fg='yellow')}\nDetails: horae run list --state skipped"
+
+
+def _all_clear(view: Json) -> str:
+    """Return the first line if no job needs attention, or "" if a finding says that work is held up."""
+    team, cluster = view["team"], view["cluster"]
+    # The calls of tasks delete themselves, so a busy cluster can have no jobs.
+    if not view["jobs"]["total"] and not any(view["total"][outcome] for outcome in OUTCOMES):
+        return f"{f'Team {team} has no' if team else 'There are no'} jobs. Create one with `horae job create`."
+    is_stopped = cluster["pause"] or not cluster["quorum"] or view["unavailable_destinations"]
+    is_late = any(finding["code"] in LATE_CODES for finding in view["findings"])
+    return "" if is_stopped or is_late else click.style("Nothing is failing or late.", fg="green")
 
 
 def _job_counts(view: Json) -> Json:
@@ -118,11 +138,8 @@ def _task_cause(task: Json) -> str | None:
 
 def _unhealthy(view: Json) -> str:
     jobs, team = view["unhealthy_jobs"][:JOBS_SHOWN_MAX], view["team"]
-    if not view["jobs"]["total"]:
-        return f"{f'Team {team} has no' if team else 'There are no'} jobs. Create one with `horae job create`."
     if not jobs:
-        is_stopped = view["cluster"]["pause"] or not view["cluster"]["quorum"] or view["unavailable_destinations"]
-        return "" if is_stopped or view["unhealthy_tasks"] else click.style("Nothing is failing or late.", fg="green")
+        return ""
     rows = [(job["health"], cell(job["name"]), job["team"], _cause(job)) for job in jobs]
     lines = [fitted_table(("HEALTH", "JOB", "TEAM", "CAUSE"), rows)]
     if (more := sum(map(_job_counts(view).__getitem__, UNHEALTHY)) - len(jobs)) > 0:

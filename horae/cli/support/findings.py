@@ -15,8 +15,13 @@ NO_QUORUM = "No quorum: this data may be out of date. Run `horae doctor` with th
 
 
 def describe_findings(findings: Sequence[Json]) -> str:
-    """Return the findings about the cluster as paragraphs."""
-    lines = [line for finding in findings for line in finding_lines(finding)]
+    """Return the findings about the cluster as paragraphs, with the consequences of each root cause beneath it."""
+    lines: list[str] = []
+    for finding in findings:
+        if finding.get("caused_by") is None:
+            lines += finding_lines(finding)
+        else:
+            lines.append(paragraph(f"consequence: {finding['code']}: {finding['message']}", "    ", hanging="  "))
     return "\n".join(lines) or click.style("The cluster is healthy.", fg="green")
 
 
@@ -30,11 +35,16 @@ def finding_lines(finding: Json) -> Iterator[str]:
     yield from (f"    {click.style(sanitize(command), bold=True)}" for command in finding["commands"])
 
 
-def paragraph(text: str, indent: str) -> str:
+def paragraph(text: str, indent: str, *, hanging: str = "") -> str:
     """Wrap text to the terminal, with its times in the local zone. Times and ids are not split."""
     width = min(shutil.get_terminal_size().columns, WIDTH_MAX)
     text = INSTANT.sub(lambda found: readable_time(found[0]).replace(" ", _NO_BREAK), sanitize(text))
     wrapped = textwrap.fill(
-        text, width, initial_indent=indent, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
+        text,
+        width,
+        initial_indent=indent,
+        subsequent_indent=indent + hanging,
+        break_long_words=False,
+        break_on_hyphens=False,
     )
     return wrapped.replace(_NO_BREAK, " ")

@@ -34,15 +34,23 @@ export function explanationOf(explanation, { logs = true, omitRun = null, button
   );
 }
 
-/** Read the cluster's findings. */
+/** Read the cluster's findings. `causes` has the root causes, each with its `consequences`. */
 export async function readVerdict(query, signal) {
-  return (await request("GET", "/v1/cluster/findings", { query, signal })).json();
+  const verdict = await (await request("GET", "/v1/cluster/findings", { query, signal })).json();
+  const causes = [];
+  for (const finding of verdict.findings) {
+    if (finding.caused_by) causes.at(-1).consequences.push(finding); // A consequence follows its cause.
+    else causes.push({ ...finding, consequences: [] });
+  }
+  return { ...verdict, causes };
 }
 
-/** Render a finding about the cluster. */
-export function findingNotice({ code, severity, message, remedy }) {
+/** Render a root cause, with its consequences beneath it. */
+export function findingNotice({ code, severity, message, remedy, consequences }) {
   const style = severity === "error" ? { class: "notice failure", role: "alert" } : { class: "notice stale", role: "status" };
-  return element("p", { ...style, "data-code": code }, marked(`${message} ${remedy}`));
+  const items = consequences.map((one) => element("li", { "data-code": one.code }, marked(one.message)));
+  const list = items.length ? element("ul", { class: "consequences", "aria-label": "Consequences" }, items) : null;
+  return element("div", { ...style, "data-code": code }, marked(`${message} ${remedy}`), list);
 }
 
 function findingOf(finding, logs, omitRun, buttonOf) {

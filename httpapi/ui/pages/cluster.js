@@ -37,8 +37,8 @@ export function showCluster(page) {
   const cursor = new URLSearchParams(location.search).get("workers");
   const fetchData = async (signal) => {
     const cluster = (await read("/v1/cluster", { signal })).body;
-    const { findings } = await readVerdict({}, signal);
-    return { cluster, findings, workers: cluster.workers.known ? await readWorkers(cursor, signal) : null };
+    const { findings, causes } = await readVerdict({}, signal);
+    return { cluster, findings, causes, workers: cluster.workers.known ? await readWorkers(cursor, signal) : null };
   };
   showPolled(page, { subject: "cluster status", intervalMs: POLL_MS, fetchData, draw: render });
 }
@@ -53,7 +53,7 @@ async function readWorkers(cursor, signal) {
   }
 }
 
-function render({ cluster, findings, workers }) {
+function render({ cluster, findings, causes, workers }) {
   showBanners(cluster);
   const maxIndex = Math.max(...cluster.nodes.map((node) => node.applied_index ?? 0), cluster.applied_index);
   const nodes = table("Nodes", COLUMNS);
@@ -70,7 +70,7 @@ function render({ cluster, findings, workers }) {
     ["Cluster ID", element("code", {}, cluster.cluster_id)],
   ];
   return [
-    ...findings.filter(({ code }) => !BANNER_CODES.includes(code)).map(findingNotice),
+    ...causes.filter(({ code }) => !BANNER_CODES.includes(code)).map(findingNotice),
     element("section", { class: "card", "aria-label": "Cluster details" }, element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value))))),
     nodes.root,
     workers && workerTable(workers.items),

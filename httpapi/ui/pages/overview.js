@@ -22,6 +22,7 @@ const JOBS_SHOWN_MAX = 8;
 const RUNS_SHOWN_MAX = 6;
 const FINDINGS_SHOWN_MAX = 3;
 const SHOWN_ELSEWHERE = [...BANNER_CODES, "destination_unavailable", "jobs_late"];
+const LATE_CODES = ["tick_overdue", "started_late"];
 const UNHEALTHY = ["failing", "late", "quarantined"];
 const PERIOD = { name: "period", label: "Period", type: "select", options: [["", "Last hour"], ["24h", "Last 24 hours"]] };
 
@@ -68,14 +69,15 @@ export function showOverview(page) {
   function draw({ body, staleSeconds, verdict }) {
     overview = { ...body, verdict };
     showBanners(overview.cluster);
-    const findings = verdict.findings.filter(({ code }) => !SHOWN_ELSEWHERE.includes(code)).slice(0, FINDINGS_SHOWN_MAX);
+    const findings = verdict.causes.filter(({ code }) => !SHOWN_ELSEWHERE.includes(code)).slice(0, FINDINGS_SHOWN_MAX);
     redraw(notices, [staleNotice(staleSeconds), ...findings.map(findingNotice)]);
     notices.hidden = staleSeconds === 0 && findings.length === 0;
     refreshForecast();
     drawSummary();
-    redraw(attention, overview.jobs.total ? attentionOf(overview, team()) : [firstSteps(overview)]);
-    attention.className = overview.jobs.total ? "card attention" : "";
-    if (!overview.jobs.total) return [notices, tiles, attention];
+    const isInUse = overview.jobs.total > 0 || overview.total.succeeded > 0; // The calls of tasks delete themselves.
+    redraw(attention, isInUse ? attentionOf(overview, team()) : [firstSteps(overview)]);
+    attention.className = isInUse ? "card attention" : "";
+    if (!isInUse) return [notices, tiles, attention];
     charts.update(overview);
     redraw(running, runningOf(overview, team()));
     return [notices, tiles, attention, charts.root, lower, verification.root];
@@ -122,9 +124,9 @@ function tilesOf(overview, forecast, team) {
   ];
 }
 
-function clusterTile({ cluster: { nodes }, verdict: { severity, findings } }) {
+function clusterTile({ cluster: { nodes }, verdict: { severity, causes } }) {
   const live = nodes.filter((node) => node.live).length;
-  const status = severity === "ok" ? "Healthy" : count(findings.filter((one) => one.severity === severity).length, severity);
+  const status = severity === "ok" ? "Healthy" : count(causes.filter((one) => one.severity === severity).length, severity);
   const tone = { error: "bad", warning: "warn" }[severity];
   return tile("Cluster", status, `${live}/${count(nodes.length, "node")} up`, "/ui/cluster", tone);
 }
@@ -142,9 +144,12 @@ function attentionOf(overview, team) {
   );
   const total = UNHEALTHY.reduce((sum, health) => sum + jobs[health], 0);
   if (total === 0 && outages.length === 0) {
+    const missed = overview.total.missed_ticks ?? 0;
     const [, title, status] = [
       [!cluster.quorum, "No job can start without a quorum"],
       [cluster.pause, "No job starts while the cluster is paused"],
+      [missed, `${count(missed, "tick was", "ticks were")} missed and skipped in this period`],
+      [overview.verdict.findings.some(({ code }) => LATE_CODES.includes(code)), "Runs start late"],
       [true, "Nothing is failing or late", badge("succeeded", "OK")],
     ].find(([applies]) => applies);
     return [element("div", { class: "card-head" }, element("h2", {}, title, status), counts)];

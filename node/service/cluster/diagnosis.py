@@ -9,8 +9,9 @@ from itertools import chain, groupby, islice
 from executor.base import watchdog
 from node.cron.zones import updated_tzdata_version
 from node.explain import member
+from node.explain.causes import by_cause
 from node.explain.cluster import check_cluster
-from node.explain.workload import check_application, check_tick, check_workload
+from node.explain.workload import check_application, check_outage, check_tick, check_workload
 from node.interface.cluster import ArchiveStatus
 from node.interface.explanations import Finding, Verdict, warning
 from node.policy.pending_reasons import obstacles_in
@@ -116,8 +117,9 @@ class Diagnosis(BaseService):
                         partial(check_tick, view, obstacles_in(view)),
                     )
                 found += (one for one in swept if not teams or one.team in (None, *teams))
-        alike = groupby(sorted(dict.fromkeys(found), key=_order), _order)
-        findings = [finding for _, group in alike for finding in islice(group, ALIKE_MAX)]
+                found += list(check_outage(view, found, now_ms))
+        alike = groupby(sorted(dict.fromkeys(found), key=_kind), _kind)
+        findings = by_cause(finding for _, group in alike for finding in islice(group, ALIKE_MAX))
         return Verdict(node=cluster.node, cluster_id=cluster.cluster_id, quorum=quorum, findings=findings)
 
     async def metrics_text(self) -> bytes:
@@ -145,5 +147,5 @@ def _check_notifications(view: ReadView, now_ms: int, seen: Job) -> Finding | No
     return warning("notification_failed", message, remedy, team=job.team)
 
 
-def _order(finding: Finding) -> tuple[bool, str, str, str]:
+def _kind(finding: Finding) -> tuple[bool, str, str, str]:
     return finding.severity != "error", finding.team or "", finding.code, finding.node or ""

@@ -139,3 +139,24 @@ def test_recovering_member_takes_the_runs_that_no_other_can(cluster: MemoryClust
     cluster.run(5)
     assert cluster.attempts
     assert not has_buckets(cluster)
+
+
+def test_survivor_is_not_behind_members_that_have_never_been_current(
+    cluster: MemoryCluster, delays_s: dict[str, float], caplog: pytest.LogCaptureFixture
+) -> None:
+    delays_s |= dict.fromkeys(NAMES, 99)
+    cluster.crash("n1", 0.1)
+    cluster.crash("n3", 0.1)
+    cluster.run(15)
+    assert "lags behind" not in caplog.text
+    verdict = cluster.wait_for(cluster.nodes["n2"].node.service.diagnosis.get())
+    assert {one.code for one in verdict.findings} == {"no_quorum"}
+
+
+def test_lag_without_a_measured_cause_is_not_blamed_on_the_network(
+    cluster: MemoryCluster, delays_s: dict[str, float]
+) -> None:
+    delays_s["n2"] = 99
+    cluster.run(14)
+    verdict = cluster.wait_for(cluster.nodes["n1"].node.service.diagnosis.get())
+    assert [(one.code, one.node) for one in verdict.findings if not one.caused_by] == [("member_lagging", "n2")]

@@ -36,6 +36,16 @@ def test_every_command_shows_the_same_findings(horae: Horae, server: Server) -> 
     server.backend.lose_quorum()
     for command in (["doctor"], ["status"], ["cluster", "status"]):
         assert list(findings(horae, *command, exit_code=3)) == ["disk_full", "no_quorum"]
+        text = horae(*command, "-o", "table", exit_code=3).stdout
+        assert "error: no_quorum" not in text and "    consequence: no_quorum" in text
+
+
+def test_address_of_a_member_that_is_down_is_a_consequence(horae: Horae, server: Server) -> None:
+    peer = server.backend.add_peer()
+    peer.open_session(NOWHERE)
+    peer.expire_session()
+    found = findings(horae, "doctor", "--server", f"{server.address},{NOWHERE}", exit_code=1)
+    assert found["server_unavailable"]["caused_by"] == {"code": "member_down", "node": "n2", "team": None}
 
 
 def test_unreachable_cluster_is_an_error(horae: Horae) -> None:

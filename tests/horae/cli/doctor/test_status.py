@@ -71,3 +71,30 @@ def test_an_outage_is_one_problem(horae: Horae, server: Server) -> None:
     text = horae("status", "-o", "table").stdout
     assert text.count(line) == 1 and "broken" in text and "call-" not in text
     assert "api.test" not in horae("status", "--team", "blue").stdout
+
+
+def test_missed_ticks_are_reported_after_their_job_has_recovered(horae: Horae, server: Server) -> None:
+    backend = server.backend
+    job_id = backend.create_job(name="frequent")
+    backend.misfire(job_id, 104)
+    backend.finish(backend.fire(job_id))
+    backend.set_time(backend.clock.now_ms + 1000)
+    view = json.loads(horae("status").stdout)
+    assert (view["jobs"]["healthy"], view["total"]["missed_ticks"]) == (1, 104)
+    assert horae("status", "-o", "table").stdout.startswith("104 ticks were missed")
+
+
+def test_overdue_ticks_are_not_all_clear(horae: Horae, server: Server) -> None:
+    server.backend.create_job()
+    server.backend.clock.now_ms += 20_000
+    text = horae("status", "-o", "table").stdout
+    assert "tick_overdue" in text and "Nothing is failing" not in text
+
+
+def test_a_cluster_with_results_is_not_new_even_without_jobs(horae: Horae, server: Server) -> None:
+    backend = server.backend
+    job_id = backend.create_job()
+    backend.finish(backend.fire(job_id))
+    horae("job", "delete", job_id, "--yes")
+    backend.set_time(backend.clock.now_ms + 1000)
+    assert horae("status", "-o", "table").stdout.startswith("Nothing is failing")

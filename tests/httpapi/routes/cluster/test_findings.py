@@ -12,12 +12,14 @@ from horae.server.api_probe import ApiProbe
 from httpapi.framework.forwarding import Peers
 from httpapi.middleware.authorization import Access
 from node.explain import member
+from node.explain.causes import by_cause
 from node.explain.cluster import check_cluster
 from node.interface.cluster import ArchiveStatus
 from node.interface.explanations import ClusterCode
 from node.interface.responses import NodeKeysResponse
 from node.session.heartbeats import Report
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
+from raftlog.base.interface import LinkQuality
 from statemachine.model.records import Alarm, BackupStatus, DiskUsage
 from statemachine.model.timekeeping import ClockJump
 from statemachine.model.workers import WorkerTotals
@@ -131,7 +133,7 @@ async def test_application_without_workers_is_shown_only_to_its_team(api: TestCl
         for team, sees_shop, sees_path in ((None, True, True), ("red", True, False), ("blue", False, False)):
             text = await (await secured.get(PATH, headers=await backend.auth("viewer", team))).text()
             assert ("red/shop" in text, "ca.pem" in text, "peer_unreachable" in text) == (sees_shop, sees_path, True)
-    line = 'horae_finding{code="no_task_worker",node="",severity="warning",team="red"} 1.0'
+    line = 'horae_finding{cause="",code="no_task_worker",node="",severity="warning",team="red"} 1.0'
     assert line in await (await api.get("/metrics")).text()
     poll = {"team": "red", "worker": "w", "tasks": ["mail"], "capacity": 1, "sequence": 1}
     await send(api, "POST", "/v1/applications/shop:poll", poll)
@@ -147,6 +149,33 @@ async def test_member_does_not_blame_the_others_for_its_own_fault(backend: Backe
     full = msgspec.structs.replace(view.nodes[0], disk_low=True)
     cut_off = msgspec.structs.replace(view.nodes[1], live=None, reachable=False)
     assert brief(check_cluster(replace(view, nodes=[full, cut_off]), {}, {"n1": 0})) == "error disk_full n1"
+    stranded = replace(view, nodes=[view.nodes[0], cut_off], quorum=False)
+    lagging = Report(findings=[(code, "error", "n1", "", None) for code in ("no_quorum", "member_lagging")])
+    assert brief(check_cluster(stranded, {"n1": lagging}, {"n1": 0})) == "error no_quorum n1, error member_down n2"
+
+
+async def test_lossy_link_is_measured_and_its_member_is_not_down(api: TestClient, backend: Backend) -> None:
+    backend.add_peer()
+    backend.log.status_changes |= {"links": {"n2": LinkQuality(loss=0.2)}, "disk_free_bytes": 2**40}
+    backend.not_ready = "this node has no valid session"
+    cause, consequence = (await send(api, "GET", PATH))["findings"]
+    assert (cause["code"], cause["severity"], cause["caused_by"]) == ("link_lossy", "error", None)
+    assert (consequence["caused_by"], consequence["remedy"]) == (
+        {"code": "link_lossy", "node": None, "team": None},
+        None,
+    )
+    assert 'horae_finding{cause="link_lossy",code="node_not_ready"' in await (await api.get("/metrics")).text()
+    view = await backend.service.cluster.status()
+    view = replace(view, nodes=[view.nodes[0], msgspec.structs.replace(view.nodes[1], live=False)])
+    assert brief(check_cluster(view, {"n2": Report(losses={"n1": 0.2})}, {"n1": 0})) == "warning link_lossy"
+
+
+async def test_both_ends_of_a_broken_link_give_one_root_cause(backend: Backend) -> None:
+    backend.add_peer()
+    ends = {"n1": "n2", "n2": "n1"}
+    reports = {node: Report(findings=[("peer_unreachable", "warning", peer, "", "")]) for node, peer in ends.items()}
+    found = by_cause(check_cluster(await backend.service.cluster.status(), reports, {"n1": 0}))
+    assert [one.caused_by for one in found] == [None, found[0].key]
 
 
 async def test_person_sees_the_findings_of_all_their_teams(backend: Backend) -> None:

@@ -94,3 +94,21 @@ def test_jobs_whose_machine_is_gone_notify_late(cluster: MemoryCluster) -> None:
     cluster.crash("n3", 1000)
     assert ("jobs_late", None) in agreed(cluster, 40)
     assert {json.loads(one.body)["data"]["job_name"] for one in cluster.notifications} == set(jobs)
+
+
+@pytest.mark.parametrize("cause", ["unavailable", "paused"])
+def test_late_starts_after_an_outage_are_its_consequence(cluster: MemoryCluster, cause: str) -> None:
+    request = JobRequest(name="steady", schedule="@every 1s", target=HttpTarget(url="http://target/1"))
+    cluster.call(lambda api: api.jobs.create(request))
+    cluster.run(2)
+    if cause == "paused":
+        cluster.call(lambda api: api.pause.pause())
+        cluster.run(45)
+        cluster.call(lambda api: api.pause.resume())
+    else:
+        for name in cluster.nodes:
+            cluster.crash(name, 45)
+        cluster.run(45)
+    assert agreed(cluster, 8) == {("outage", None), ("started_late", None)}
+    outage, late = cluster.wait_for(cluster.nodes["n1"].node.service.diagnosis.get()).findings
+    assert cause in outage.message and late.caused_by == outage.key
