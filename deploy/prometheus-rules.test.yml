@@ -5,6 +5,8 @@ tests:
   - interval: 15s  # n1 is cut off
     input_series:
       - {series: 'horae_raft_quorum{job="horae", instance="a"}', values: "0x30"}
+      - {series: 'horae_raft_leader{job="horae", instance="b"}', values: "1x30"}
+      - {series: 'horae_finding{job="horae", instance="a", code="no_quorum", severity="error", node="n1"}', values: "1x30"}
       - {series: 'horae_finding{job="horae", instance="a", code="member_down", severity="error", node="n2"}', values: "1x30"}
       - {series: 'horae_finding{job="horae", instance="b", code="member_down", severity="error", node="n1"}', values: "1x30"}
       - {series: 'horae_finding{job="horae", instance="c", code="member_down", severity="error", node="n1"}', values: "1x30"}
@@ -25,7 +27,7 @@ tests:
     input_series:
       - {series: 'up{job="horae", instance="a"}', values: "1x20"}
       - {series: 'up{job="horae", instance="b"}', values: "1x4 0x16"}
-      - {series: 'horae_raft_leader{job="horae", instance="a"}', values: "1x8 0x12"}
+      - {series: 'horae_raft_leader{job="horae", instance="a"}', values: "1x12 0x8"}
       - {series: 'horae_raft_leader{job="horae", instance="b"}', values: "0x20"}
       - {series: 'horae_dead_runs_total{job="horae", instance="a", team="billing"}', values: "0x4 3x16"}
       - {series: 'horae_dead_runs_total{job="horae", instance="b", team="billing"}', values: "0x4 3x16"}
@@ -41,7 +43,7 @@ tests:
           - exp_labels: {severity: warning, job: horae, instance: b}
             exp_annotations:
               summary: Node b is unreachable
-              description: The other nodes take over its work. If a second node fails, the cluster may lose its quorum.
+              description: Prometheus cannot scrape it, and the cluster does not report it as down. Check its API address, certificate and token.
       - eval_time: 1m
         alertname: HoraeNoLeader
         exp_alerts: []
@@ -51,7 +53,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: The cluster has no leader
-              description: No new ticks are fired and no writes are accepted. Check /readyz and the node logs.
+              description: No new ticks are fired and no writes are accepted. Run `horae doctor` with the addresses of all members.
       - eval_time: 3m
         alertname: HoraeRunsDead
         exp_alerts:
@@ -59,3 +61,79 @@ tests:
             exp_annotations:
               summary: Runs of team billing failed permanently
               description: "List them with: horae run dead --team billing"
+  - name: a killed member fires one alert, and none after it returns
+    interval: 15s
+    input_series:
+      - {series: 'horae_raft_leader{job="horae", instance="a"}', values: "1x80"}
+      - {series: 'up{job="horae", instance="c"}', values: "1x3 0x30 1x46"}
+      - {series: 'horae_finding{job="horae", instance="a", code="member_down", severity="error", node="n3"}', values: "_x5 1x29 stale"}
+      - {series: 'horae_finding{job="horae", instance="a", code="quorum_at_risk", severity="warning", cause="member_down"}', values: "_x5 1x29 stale"}
+      - {series: 'horae_lease_expired_total{job="horae", instance="a"}', values: "0x4 1x75"}
+      - {series: 'horae_raft_term{job="horae", instance="a"}', values: "1+1x5 6x74"}
+    promql_expr_test:
+      - expr: &firing count by (alertname, code, node) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="HoraeError", code="member_down", node="n3"}', value: 1}]
+      - expr: *firing
+        eval_time: 10m30s
+        exp_samples: []
+  - name: an expired session that nothing explains
+    interval: 15s
+    input_series:
+      - {series: 'horae_raft_leader{job="horae", instance="a"}', values: "1x80"}
+      - {series: 'horae_lease_expired_total{job="horae", instance="a"}', values: "0x4 1x75"}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: [{labels: '{alertname="HoraeLeaseExpired"}', value: 1}]
+  - name: a full disk
+    interval: 15s
+    input_series:
+      - {series: 'horae_raft_leader{job="horae", instance="a"}', values: "1x80"}
+      - {series: 'horae_raft_quorum{job="horae", instance="c"}', values: "0x80"}
+      - {series: 'horae_finding{job="horae", instance="a", code="disk_full", severity="error", node="n3"}', values: "1x80"}
+      - {series: 'horae_finding{job="horae", instance="a", code="member_down", severity="error", node="n3", cause="disk_full"}', values: "1x80"}
+      - {series: 'horae_finding{job="horae", instance="c", code="disk_full", severity="error", node="n3"}', values: "1x80"}
+      - {series: 'horae_finding{job="horae", instance="c", code="no_quorum", severity="error", node="n3", cause="disk_full"}', values: "1x80"}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="HoraeError", code="disk_full", node="n3"}', value: 1}]
+  - name: two of three members are down
+    interval: 15s
+    input_series:
+      - {series: 'horae_raft_leader{job="horae", instance="a"}', values: "0x80"}
+      - {series: 'horae_raft_quorum{job="horae", instance="a"}', values: "0x80"}
+      - {series: 'up{job="horae", instance="b"}', values: "0x80"}
+      - {series: 'up{job="horae", instance="c"}', values: "0x80"}
+      - {series: 'horae_finding{job="horae", instance="a", code="no_quorum", severity="error", node="n1"}', values: "1x80"}
+      - {series: 'horae_finding{job="horae", instance="a", code="member_down", severity="error", node="n2"}', values: "1x80"}
+      - {series: 'horae_finding{job="horae", instance="a", code="member_down", severity="error", node="n3"}', values: "1x80"}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="HoraeNoLeader"}', value: 1}]
+  - name: a learner is cut off, which only it knows
+    interval: 15s
+    input_series:
+      - {series: 'horae_raft_leader{job="horae", instance="a"}', values: "1x80"}
+      - {series: 'horae_raft_quorum{job="horae", instance="d"}', values: "0x80"}
+      - {series: 'horae_finding{job="horae", instance="d", code="no_quorum", severity="error", node="n4"}', values: "1x80"}
+      - {series: 'horae_finding{job="horae", instance="d", code="member_down", severity="error", node="n1"}', values: "1x80"}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="HoraeError", code="no_quorum", node="n4"}', value: 1}]
+  - name: packet loss costs the quorum now and then
+    interval: 15s
+    input_series:
+      - {series: 'horae_raft_leader{job="horae", instance="a"}', values: "1x80"}
+      - {series: 'horae_finding{job="horae", instance="a", code="link_lossy", severity="warning"}', values: "1x9 stale 1x9 stale 1x20"}
+      - {series: 'horae_finding{job="horae", instance="a", code="link_lossy", severity="error"}', values: "_x10 1 stale _x9 1 stale"}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="HoraeWarning", code="link_lossy"}', value: 1}]

@@ -151,7 +151,7 @@ def test_grafana_queries_are_valid(tmp_path: Path) -> None:
 
 def test_every_alert_has_a_summary_and_severity() -> None:
     for group in yaml.safe_load(RULES.read_text())["groups"]:
-        for rule in group["rules"]:
+        for rule in (rule for rule in group["rules"] if "alert" in rule):
             assert rule["labels"]["severity"] in ("critical", "warning", "info"), rule["alert"]
             assert rule["annotations"]["summary"], rule["alert"]
 

@@ -60,7 +60,7 @@ def test_documented_metrics_exist(page: Path) -> None:
 
 def test_alerting_page_matches_the_alert_rules() -> None:
     groups = yaml.safe_load((ROOT / "deploy" / "prometheus-rules.yml").read_text())["groups"]
-    alerts = {rule["alert"] for group in groups for rule in group["rules"]}
+    alerts = {rule["alert"] for group in groups for rule in group["rules"] if "alert" in rule}
     explained = re.findall(r"^\| `(Horae\w+)` \|", (ROOT / "docs/runbooks/alerting.md").read_text(), re.MULTILINE)
     assert set(explained) == alerts
     assert len(explained) == len(alerts)

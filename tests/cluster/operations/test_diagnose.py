@@ -70,7 +70,7 @@ def prometheus_config(folder: Path, cluster: LocalCluster, ca: Path) -> Path:
         text = text.replace(f"10.0.0.{number}:8101", place.http)
     text = re.sub(r', "10\.0\.0\.\d:8101"', "", text)
     rules = (ROOT / "deploy/prometheus-rules.yml").read_text()
-    (folder / "prometheus-rules.yml").write_text(re.sub(r"for: [15]m", "for: 1s", rules))
+    (folder / "prometheus-rules.yml").write_text(re.sub(r"for: ([15]m|30s)", "for: 1s", rules))
     text += "global: {evaluation_interval: 1s}\n"
     (folder / "prometheus.yml").write_text(text.replace("ca.pem", str(ca)).replace("10s", "1s"))
     return folder / "prometheus.yml"
@@ -121,8 +121,10 @@ async def test_prometheus_alerts_on_findings_and_on_the_first_incident(tmp_path:
                 await cluster.kill("n3")
                 await fires("HoraeError", 'code="member_down", node="n3"')
                 await cluster.kill("n2")
-                await fires("HoraeError", 'code="no_quorum", node="n1"')
+                await fires("HoraeNoLeader", 'severity="critical"')
+                await fires("HoraeError", 'code!=""', "0")
                 cluster.start("n2", "n3")
+                await fires("HoraeNoLeader", 'severity="critical"', "0")
                 await fires("HoraeError", 'code!=""', "0")
     ports.release()
 
