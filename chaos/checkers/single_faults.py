@@ -1,5 +1,6 @@
 """Checkers for a fault that hits a healthy cluster alone, under the steady workload."""
 
+from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from itertools import product
 from math import inf
@@ -21,6 +22,9 @@ LINGERS_S = Allowance(900.0, "runbooks/diagnose.md#findings", "In the last 15 mi
 CLEAR_S = REMEMBERED_S + KEEP_UP_S
 """Time from healing until the findings must be gone."""
 
+Seen = tuple[str, str | None]
+"""The code and the node of a finding."""
+
 
 class Expected(NamedTuple):
     """The findings that one kind of fault must cause. Times are in seconds from its start."""
@@ -32,9 +36,11 @@ class Expected(NamedTuple):
     until_s: float = inf
     """The time after which the product may heal the fault by itself."""
     also: tuple[str, ...] = ()
-    """Other causes that are true of a victim, but need not be reported."""
+    """Other findings that are true of a victim, but need not be reported."""
     of_others: tuple[str, ...] = ()
     """Causes that may be true of any member."""
+    causes: tuple[str, ...] = ()
+    """The findings that may be root causes, if not all of the above may."""
     has_majority: bool = True
     """False if the fault leaves no healthy majority, so that ticks may be late."""
 
@@ -47,9 +53,9 @@ _MEMBERS_HEALTHY = Expected((), from_s=6.0)
 _DOWN = Expected(("member_down",))
 _ONE_LINK = Expected(("peer_unreachable",), from_s=12.0, also=("no_quorum",))  # One may not reach the leader.
 _REBUILT = Expected(("corruption_alarm",), from_s=-5.0)
-_SLOW_DISK = Expected(("member_lagging", "disk_slow"))
-_STARVED = Expected(("member_lagging", "cpu_starved"), from_s=20.0)
-_SLOW_LINK = Expected(("member_lagging", "link_slow"), from_s=20.0)
+_SLOW_DISK = Expected(("member_lagging", "disk_slow"), causes=("disk_slow",))
+_STARVED = Expected(("member_lagging", "cpu_starved"), from_s=20.0, causes=("cpu_starved",))
+_SLOW_LINK = Expected(("member_lagging", "link_slow"), from_s=20.0, causes=("link_slow",))
 EXPECTED = {
     "kill": _DOWN,
     "pause": _DOWN,
@@ -57,7 +63,14 @@ EXPECTED = {
     **dict.fromkeys(("absent-tagged", "isolate", "isolate-leader", "one-way", "reset", "kill-gateway"), _DOWN),
     "majority-ring": _ONE_LINK,
     **dict.fromkeys(("ring", "bridge"), _ONE_LINK._replace(codes=())),  # The simulator has no connection errors.
-    "flap": Expected((), from_s=6.0, also=("member_down", "no_quorum", "member_lagging", "link_slow")),
+    "flap": Expected((), from_s=6.0, also=("member_down", "no_quorum", "member_lagging", "link_slow", "link_lossy")),
+    "packet-loss": Expected(
+        ("link_lossy",),
+        from_s=24.0,
+        also=("member_lagging", "link_slow"),
+        of_others=("no_quorum",),
+        causes=("link_lossy",),
+    ),
     "readdress": Expected((), from_s=0.0, also=("member_down", "no_quorum")),  # Its old connections must time out.
     "long-outage": Expected(("member_down",), of_others=("no_quorum",), has_majority=False),
     "slow-disk": Expected(("disk_slow",), from_s=8.0),
@@ -73,7 +86,7 @@ EXPECTED = {
     "disk": _DOWN,  # A member exits when a write fails.
     "corrupt": _REBUILT,
     "stale-disk": _REBUILT,
-    "disk-full": Expected(("disk_full",), from_s=8.0, also=("member_down",)),
+    "disk-full": Expected(("disk_full",), from_s=8.0, also=("member_down",), causes=("disk_full",)),
     "clock": Expected(("clock_skew",), from_s=10.0),
     "freeze": Expected(("clock_skew",), from_s=10.0),
     "strobe": Expected((), from_s=6.0, also=("clock_skew",)),
@@ -96,9 +109,10 @@ EXPECTED = {
 """Every kind of fault of the simulator and of the live harness."""
 OF_CLUSTER = ("cluster_paused", "clock_jump", "destination_unavailable")
 """The expected findings that name no node."""
-CAUSES = {"no_quorum", "raft_frozen"} | {code for one in EXPECTED.values() if one != _ONE_LINK for code in one.codes}
-"""The findings that would mislead an operator under another fault, or for another node. The rest are consequences."""
-LINGERING = ("started_late", "node_stalled", "run_logs_lost")
+OF_VICTIM = ("node_not_ready", "peer_unreachable", "api_unreachable", "runs_held")
+OF_WORK = ("quorum_at_risk", "runs_unplaceable", "tick_overdue", "started_late", "jobs_late")
+"""The symptoms that any fault may have, beneath its cause. The first kind names a victim, and the second no node."""
+LINGERING = ("outage", "started_late", "node_stalled", "run_logs_lost")
 """Findings that describe the last minutes."""
 
 
@@ -107,7 +121,7 @@ def single_faults(history: History) -> list[Fault]:
 
 
 def findings_name_the_fault(history: History) -> Iterator[Violation]:
-    """Check that every healthy member reports the cause and the node of a fault, and no other cause."""
+    """Check that every healthy member reports the cause and the node of a fault, and nothing else but its symptoms."""
     for fault in single_faults(history):
         if problem := next(_misdiagnoses(history, fault), None):
             yield Violation("diagnosis", f"during {fault.description}, {problem}")
@@ -118,7 +132,9 @@ def _misdiagnoses(history: History, fault: Fault) -> Iterator[str]:
     victims = members.intersection(fault.description.split()[1].split("+"))
     named: list[str | None] = [*victims] or [None]
     required = {(code, None if code in OF_CLUSTER else node) for code in expected.codes for node in named}
-    allowed = required | {*product(expected.also, victims), *product(expected.of_others, members)}
+    true = required | {*product(expected.also, victims), *product(expected.of_others, members)}
+    symptoms: set[Seen] = {*product(OF_VICTIM, victims), *product(OF_WORK, [None])}
+    unrelated = _unrelated(history, fault)
     until_s = min(fault.at_s + expected.until_s, fault.healing_s or fault.until_s or inf)
     from_s = min(expected.from_s, SHOWN_S) + (until_s if expected.from_s < 0 else fault.at_s)
     claims = (one for one in history.truth if isinstance(one, Claimed) and fault.at_s <= one.at_s < until_s)
@@ -126,14 +142,34 @@ def _misdiagnoses(history: History, fault: Fault) -> Iterator[str]:
         required = set()  # Only a call can show it, and none of the few steady jobs is in the victim's buckets.
     reports = [report for report in history.health_reports if from_s <= report.at_s < until_s]
     for member in sorted(members - victims or members):
-        verdicts = [(report.at_s, set(report.findings[member])) for report in reports if member in report.findings]
+        verdicts = [report for report in reports if member in report.findings]
         if not verdicts and expected.until_s:
             yield f"{member} gave no verdict"
-        for at_s, found in verdicts:
+        for report in verdicts:
+            found, when = set(report.findings[member]) - unrelated, f"at {report.at_s:.1f} s"
+            causes = found - set(report.consequences.get(member, ()))
             if missing := required - found:
-                yield f"{member} did not report {_listed(missing)} at {at_s:.1f} s, but {_listed(found)}"
-            if wrong := {(code, node) for code, node in found - allowed if code in CAUSES}:
-                yield f"{member} wrongly reported {_listed(wrong)} at {at_s:.1f} s"
+                yield f"{member} did not report {_listed(missing)} {when}, but {_listed(found)}"
+            if wrong := found - true - symptoms:
+                yield f"{member} wrongly reported {_listed(wrong)} {when}"
+            if required and not causes:
+                yield f"{member} reported no root cause {when}"
+            if extra := _extra_causes(causes, true, expected):
+                yield f"{member} reported {_listed(extra)} as a root cause {when}, among {_listed(causes)}"
+
+
+def _unrelated(history: History, fault: Fault) -> set[Seen]:
+    """Return the findings that the fault did not cause: small disks, and what lingered from an earlier fault."""
+    before = [report for report in history.health_reports if report.at_s < fault.at_s][-1:]
+    lingering = {one for report in before for one in _problems(report, ()) if one[0] in LINGERING}
+    return lingering | {("disk_low", node) for node in history.small_disks}
+
+
+def _extra_causes(causes: set[Seen], true: set[Seen], expected: Expected) -> set[Seen]:
+    """Return the root causes that are only symptoms of the fault, or that share their node with another."""
+    allowed = {(code, node) for code, node in true if not expected.causes or code in expected.causes}
+    per_node = Counter(node for _, node in causes)
+    return (causes - allowed) or {(code, node) for code, node in causes if per_node[node] > 1}
 
 
 def findings_clear(history: History) -> Iterator[Violation]:
@@ -168,7 +204,7 @@ def is_clear(report: HealthReport, members: Collection[str], small_disks: Collec
     return len(report.findings) == len(members) and codes.issubset(LINGERING)
 
 
-def _problems(report: HealthReport, small_disks: Collection[str]) -> set[tuple[str, str | None]]:
+def _problems(report: HealthReport, small_disks: Collection[str]) -> set[Seen]:
     """Return the findings of all members, except that a small disk of the harness has little space."""
     return {one for found in report.findings.values() for one in found} - {("disk_low", node) for node in small_disks}
 
@@ -177,7 +213,7 @@ def _members(history: History) -> set[str]:
     return {member for report in history.health_reports for member in report.findings}
 
 
-def _listed(findings: Collection[tuple[str, str | None]]) -> str:
+def _listed(findings: Collection[Seen]) -> str:
     return ", ".join(sorted(f"{code} of {node}" if node else code for code, node in findings)) or "nothing"
 
 

@@ -74,7 +74,7 @@ GUARANTEES: Mapping[str, str] = {
     "retention": "Runs are pruned when they expire, and not before",
     "history": "No run is lost when it moves to the archive",
     "indexes": "Lists by health and label, and the dead list, match the records",
-    "diagnosis": "The findings name the cause and node of a fault, and clear after it",
+    "diagnosis": "The findings name a fault's cause and node, nothing else, and clear after it",
     "recovery": "The cluster recovers promptly after faults heal",
     "termination": "Every request, session and target call ends",
     "no-leaks": "No process leaks resources",

@@ -554,6 +554,8 @@ class HealthReport:
     at_s: float
     findings: Mapping[str, Sequence[tuple[str, str | None]]] = field(default_factory=dict)
     """The code and node of each finding, by the member that reported it. A silent member is absent."""
+    consequences: Mapping[str, Sequence[tuple[str, str | None]]] = field(default_factory=dict)
+    """Those of the `findings` that the member shows beneath another. The rest are its root causes."""
     is_halted: bool = False
     """True if the verdicts say that no job can run: none has a quorum, or the cluster is paused."""
     health: Mapping[str, str] = field(default_factory=dict)

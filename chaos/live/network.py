@@ -41,6 +41,8 @@ class Cut:
     how: Literal["drop", "reset"] = "drop"
     only_new: bool = False
     """True to block only the first packet of a connection, so that open ones keep working."""
+    share: float = 1.0
+    """The part of the packets that are blocked, at random."""
 
 
 def both_ways(left: Iterable[str], right: Iterable[str]) -> list[Cut]:
@@ -63,14 +65,16 @@ def ring_cuts(order: Sequence[str]) -> list[Cut]:
 
 def rules_of(cuts: Iterable[Cut], addresses: dict[str, str]) -> Iterator[tuple[str, list[str]]]:
     """Yield (namespace owner, arguments for `iptables -A` or `-D`), one per namespace, chain and action."""
-    groups: dict[tuple[str, str, str, bool], list[str]] = {}
+    groups: dict[tuple[str, str, str, bool, float], list[str]] = {}
     for cut in sorted(cuts):
         place, chain, far = (
             (cut.source, "OUTPUT", cut.target) if cut.at == "source" else (cut.target, "INPUT", cut.source)
         )
-        groups.setdefault((place, chain, cut.how, cut.only_new), []).append(addresses[far])
-    for (place, chain, how, only_new), far_ends in groups.items():
+        groups.setdefault((place, chain, cut.how, cut.only_new, cut.share), []).append(addresses[far])
+    for (place, chain, how, only_new, share), far_ends in groups.items():
         match = ["-p", "tcp", "--syn"] if only_new else [] if how == "drop" else ["-p", "tcp"]
+        if share < 1:
+            match += ["-m", "statistic", "--mode", "random", "--probability", str(share)]
         end = [*match, "-j", "DROP"] if how == "drop" else [*match, "-j", "REJECT", "--reject-with", "tcp-reset"]
         yield place, [chain, "-d" if chain == "OUTPUT" else "-s", ",".join(far_ends), *end]
 

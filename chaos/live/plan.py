@@ -69,6 +69,7 @@ KINDS = {
     "isolate-leader": Kind(CUTS_S),
     "majority-ring": Kind(CUTS_S),
     "flap": Kind(CUTS_S),
+    "packet-loss": Kind(CUTS_S),
     "reset": Kind(CUTS_S),
     "no-egress": Kind(CUTS_S, exclusive=True),
     "disk-full": Kind(CUTS_S),

@@ -37,10 +37,14 @@ class Observer:
             self._ask_all(lambda scheduler: scheduler.cluster.status(consistency="local")),
         )
         findings = {node: [(one.code, one.node) for one in verdict.findings] for node, verdict in verdicts.items()}
+        consequences = {
+            node: [(one.code, one.node) for one in verdict.findings if one.caused_by]
+            for node, verdict in verdicts.items()
+        }
         usable = {node: status for node, status in responding.items() if node in verdicts and verdicts[node].quorum}
         node = max(usable, key=lambda name: usable[name].applied_index, default=None)
         if node is None or ("cluster_paused", None) in findings[node]:
-            return HealthReport(at_s=at_s, findings=findings, is_halted=True)
+            return HealthReport(at_s=at_s, findings=findings, consequences=consequences, is_halted=True)
         page = await self._ask(node, lambda scheduler: scheduler.jobs.list(limit=LIST_LIMIT_MAX, consistency="local"))
         if page is None:
             return None
@@ -48,6 +52,7 @@ class Observer:
         return HealthReport(
             at_s=at_s,
             findings=findings,
+            consequences=consequences,
             health={view.job.job_id: view.health for view in page.items},
             slow_commit_s=max(commits_s[: len(self._nodes) // 2 + 1], default=0.0),
         )

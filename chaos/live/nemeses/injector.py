@@ -27,6 +27,7 @@ NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], Abstract
     "isolate-leader": partitions.isolate_leader,
     "majority-ring": partitions.majority_ring,
     "flap": partitions.flap,
+    "packet-loss": partitions.packet_loss,
     "reset": partitions.reset,
     "no-egress": partitions.no_egress,
     "disk-full": storage.disk_full,

@@ -4,11 +4,14 @@ import asyncio
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 from chaos.live.cluster import RAFT_PORT, RETRY_S, SINK, LiveCluster
 from chaos.live.nemeses.base import REJOIN_S, in_background, require_ready, victims_of
 from chaos.live.network import Cut, both_ways, ring_cuts
 from chaos.live.plan import PlannedFault
+
+LOST_SHARE = 0.2
 
 
 def _split(cluster: LiveCluster, rng: random.Random, alone: str | None = None) -> tuple[list[str], list[str]]:
@@ -77,6 +80,16 @@ async def _flapping(cluster: LiveCluster, cuts: list[Cut], period_s: float) -> N
         async with cluster.network.cut(cuts):
             await asyncio.sleep(period_s)
         await asyncio.sleep(period_s)
+
+
+@asynccontextmanager
+async def packet_loss(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
+    """Drop some of the packets between a node and the other members."""
+    [node] = victims_of(cluster, planned, rng)[:1]
+    # A sender's kernel would know of a packet that its own firewall drops, and would not count it as sent.
+    cuts = [replace(cut, at="target", share=LOST_SHARE) for cut in both_ways(*_split(cluster, rng, node.name))]
+    async with cluster.network.cut(cuts):
+        yield f"{node.name} {LOST_SHARE:.0%} for {planned.lasts_s:.1f} s"
 
 
 @asynccontextmanager

@@ -4,7 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.checkers.single_faults import EXPECTED, findings_clear, findings_name_the_fault, one_fault_delays_no_tick
+from chaos.checkers.single_faults import (
+    EXPECTED,
+    Seen,
+    findings_clear,
+    findings_name_the_fault,
+    one_fault_delays_no_tick,
+)
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Fault, HealthReport, History, TargetCall
 from chaos.history.queries import acknowledged
@@ -17,13 +23,16 @@ from tests.support.chaos.cases import assert_violation, params
 from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import GOOD, JOB, claimed
 
-RIGHT = (("member_lagging", "n2"), ("cpu_starved", "n2"))
+RIGHT = (("cpu_starved", "n2"), ("member_lagging", "n2"))
 
 
 def history(
-    *found: tuple[str, str], until_s: int = 60, by: str = "n1 n3", silent: str = "", late_s: float = 1
+    *found: Seen, roots: int = 1, until_s: int = 60, by: str = "n1 n3", silent: str = "", late_s: float = 1
 ) -> History:
-    """Return a history in which the members `by` report `found`, and the member `silent` stops responding."""
+    """Return a history in which the members `by` report `found`, and the member `silent` stops responding.
+
+    The first `roots` findings are root causes.
+    """
     definition = JobRequest(name="steady", schedule="@every 1s", target=HttpTarget(url="http://sink.example/quick"))
     create = replace(next(iter(acknowledged(GOOD, "create"))), definition=definition)
     calls = [
@@ -40,6 +49,7 @@ def history(
                 for node in ("n1", "n2", "n3")
                 if node != silent or at_s < 10
             },
+            consequences=dict.fromkeys(by.split(), found[roots:]),
         )
         for at_s in range(2, 100, 2)
     ]
@@ -51,6 +61,12 @@ INVALID = [
     ("no finding", findings_name_the_fault, history(), "did not report cpu_starved of n2"),
     ("wrong cause", findings_name_the_fault, history(*RIGHT, ("disk_slow", "n2")), "wrongly reported disk_slow"),
     ("wrong node", findings_name_the_fault, history(*RIGHT, ("cpu_starved", "n1")), "cpu_starved of n1"),
+    ("extra finding", findings_name_the_fault, history(*RIGHT, ("backup_failed", None)), "wrongly reported backup"),
+    ("healthy member", findings_name_the_fault, history(*RIGHT, ("node_not_ready", "n1")), "node_not_ready of n1"),
+    ("second root", findings_name_the_fault, history(*RIGHT, roots=2), "member_lagging of n2 as a root cause"),
+    ("symptom as root", findings_name_the_fault, history(*RIGHT[::-1]), "member_lagging of n2 as a root cause"),
+    ("no root", findings_name_the_fault, history(*RIGHT, roots=0), "no root cause"),
+    ("late work as root", findings_name_the_fault, history(("started_late", None), *RIGHT, roots=2), "started_late as"),
     ("members disagree", findings_name_the_fault, history(*RIGHT, by="n1"), "n3 did not report"),
     ("finding ends early", findings_name_the_fault, history(*RIGHT, until_s=35), "at 36.0 s"),
     ("no verdict", findings_name_the_fault, history(*RIGHT, silent="n3"), "n3 gave no verdict"),
@@ -130,3 +146,16 @@ def test_a_lack_of_egress_must_be_reported_if_the_victim_had_a_run(node: str, is
     fault = replace(history().faults[0], description="no-egress n2 (reset) 30 s")
     unreported = replace(history(), faults=[fault], truth=[claimed(20, node=node)])
     assert any(findings_name_the_fault(unreported)) is is_missed
+
+
+def test_a_node_has_one_root_cause() -> None:
+    both = history(("member_down", "n2"), ("no_quorum", "n2"), roots=2)
+    both = replace(both, faults=[replace(both.faults[0], description="wipe n2")])
+    assert_violation(findings_name_the_fault, both, "as a root cause")
+
+
+def test_only_what_lingered_before_the_fault_is_excused() -> None:
+    stalled = ("node_stalled", "n1")
+    base = history(stalled, *RIGHT, roots=2)
+    assert_violation(findings_name_the_fault, base, "wrongly reported node_stalled")
+    assert not any(findings_name_the_fault(with_report(base, 9, stalled)))
