@@ -24,29 +24,32 @@ class Effects(NamedTuple):
 
 _LATE: Codes = ("tick_overdue", "started_late", "jobs_late")
 _WITHOUT_MEMBER: Codes = ("quorum_at_risk", "runs_unplaceable", *_LATE)
+_BACKGROUND: Codes = ("archive_files_missing", "archive_failed", "archive_behind", "audit_stream_stalled")
+"""Background work that a member cannot do while it is slow or cut off."""
 _CUT_OFF: Codes = ("peer_unreachable", "no_quorum", "node_not_ready", "api_unreachable")
-_DOWN: Codes = (*_CUT_OFF, "runs_held", "server_unavailable")
-_SILENT: Codes = ("api_unreachable", "runs_held", "server_unavailable")
-_SLOW: Codes = ("member_lagging", "node_not_ready")
-_FAILED_WRITES: Codes = ("run_logs_lost", "archive_failed", "archive_behind", "audit_stream_stalled")
+_ABSENT: Codes = ("api_unreachable", "runs_held", "server_unavailable", *_BACKGROUND)
+_DOWN: Codes = (*_CUT_OFF, *_ABSENT)
+_SLOW: Codes = ("member_lagging", "node_not_ready", "api_unreachable", *_BACKGROUND)
 _TEAM_WAITS = Effects(local=_LATE, anywhere=("started_late", "jobs_late"))
 
 EFFECTS: dict[str, Effects] = {
     "outage": Effects(anywhere=_LATE),
-    "disk_full": Effects(("member_down", *_DOWN, *_FAILED_WRITES), _WITHOUT_MEMBER),
+    "disk_full": Effects(("member_down", "run_logs_lost", *_DOWN), _WITHOUT_MEMBER),
     "rebuilding": Effects(_DOWN, _WITHOUT_MEMBER),
     "raft_frozen": Effects(("member_down", "member_lagging", *_DOWN), _WITHOUT_MEMBER),
     "certificate_expired": Effects(("member_down", *_DOWN)),
     # Any member loses its quorum for moments if the link to its leader is lossy.
-    "link_lossy": Effects(anywhere=("link_slow", "member_lagging", "quorum_at_risk", *_CUT_OFF, *_LATE)),
+    "link_lossy": Effects(
+        ("member_down", *_ABSENT), ("link_slow", "member_lagging", "quorum_at_risk", *_CUT_OFF, *_LATE)
+    ),
     "disk_slow": Effects(_SLOW, _LATE),
-    "cpu_starved": Effects((*_SLOW, "node_stalled"), _LATE),
+    "cpu_starved": Effects((*_SLOW, "node_stalled", "target_type_down"), _LATE),
     "link_slow": Effects(_SLOW, _LATE),
-    "member_lagging": Effects(("node_not_ready", *_SILENT), _WITHOUT_MEMBER),
+    "member_lagging": Effects(("node_not_ready", *_ABSENT), _WITHOUT_MEMBER),
     "member_down": Effects(_DOWN, _WITHOUT_MEMBER),
     "peer_unreachable": Effects(("no_quorum", "node_not_ready", "api_unreachable")),
-    "no_quorum": Effects(_SILENT, _WITHOUT_MEMBER),
-    "node_not_ready": Effects(_SILENT, _WITHOUT_MEMBER),
+    "no_quorum": Effects(_ABSENT, _WITHOUT_MEMBER),
+    "node_not_ready": Effects(_ABSENT, _WITHOUT_MEMBER),
     "clock_jump": Effects(anywhere=_LATE),
     "s3_unavailable": Effects(("archive_failed", "archive_behind")),
     "archive_failed": Effects(("archive_behind",)),

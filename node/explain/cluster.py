@@ -6,7 +6,7 @@ from statistics import median_low
 from node.base.clock import rfc3339
 from node.base.version_hold import HOLD_REMEDY, describe_hold
 from node.base.wording import plural
-from node.explain.links import check_links, lossy_links, other_end
+from node.explain.links import check_links, lossy_links, one_per_node, other_end
 from node.explain.member import SPACE_REMEDY
 from node.interface.cluster import ClusterView
 from node.interface.explanations import Finding, error, warning
@@ -25,7 +25,7 @@ def check_cluster(view: ClusterView, reports: Mapping[str, Report], clocks_ms: M
     """Yield the members' own findings and those that follow from the status. `clocks_ms` are their wall clocks."""
     losses = lossy_links(reports)
     lossy = list(check_links(losses))
-    reported = list(_reported(view, reports, {finding.node for finding in lossy}))
+    reported = list(one_per_node(_reported(view, reports, {finding.node for finding in lossy})))
     yield from lossy
     yield from _availability(view, reported, {sender for sender, _ in losses})
     for node in view.nodes:

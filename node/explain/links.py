@@ -1,6 +1,7 @@
 """Findings about the links between the members, from what each member has measured at its own end."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 
 from node.interface.explanations import Finding, FindingKey, warning
 from node.session.heartbeats import Report
@@ -28,6 +29,19 @@ def check_links(losses: Mapping[Link, float]) -> Iterator[Finding]:
     rest = f" and on {len(links) - LINKS_LISTED_MAX} more" if len(links) > LINKS_LISTED_MAX else ""
     subject = f"The links of {node}" if node else "Links between the members"
     yield warning("link_lossy", f"{subject} lose packets: {listed}{rest}.", LOSS_REMEDY, node)
+
+
+def one_per_node(findings: Iterable[Finding]) -> Iterator[Finding]:
+    """Yield the findings, with what several members say about reaching one node joined into one."""
+    joined: dict[FindingKey, Finding] = {}
+    for finding in findings:
+        if not finding.code.endswith("_unreachable"):
+            yield finding
+        elif first := joined.get(finding.key):
+            joined[finding.key] = replace(first, message=f"{first.message} {finding.message}")
+        else:
+            joined[finding.key] = finding
+    yield from joined.values()
 
 
 def other_end(reports: Mapping[str, Report], reporter: str, peer: str | None) -> FindingKey | None:

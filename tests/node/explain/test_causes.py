@@ -38,6 +38,7 @@ def outline(findings: list[Finding]) -> str:
         "!member_down n3 | disk_slow n3",
         "!member_down n3 | link_lossy",
         "link_lossy n3 > link_slow n3 > member_lagging n3",
+        "cpu_starved n2 > archive_files_missing n2 > target_type_down n2 | target_type_down n3",
         "!backup_failed > !backup_overdue",
         "!member_down n3 | outage > started_late",
         "no_task_worker @red > jobs_late > tick_overdue @red | tick_overdue @tan",

@@ -176,6 +176,9 @@ async def test_both_ends_of_a_broken_link_give_one_root_cause(backend: Backend) 
     reports = {node: Report(findings=[("peer_unreachable", "warning", peer, "", "")]) for node, peer in ends.items()}
     found = by_cause(check_cluster(await backend.service.cluster.status(), reports, {"n1": 0}))
     assert [one.caused_by for one in found] == [None, found[0].key]
+    reports = {node: Report(findings=[("api_unreachable", "warning", "n2", f"{node}.", "")]) for node in ("n1", "n3")}
+    [one] = check_cluster(await backend.service.cluster.status(), reports, {"n1": 0})
+    assert one.message == "n1. n3."
 
 
 async def test_person_sees_the_findings_of_all_their_teams(backend: Backend) -> None:
