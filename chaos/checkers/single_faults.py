@@ -36,9 +36,9 @@ class Expected(NamedTuple):
     until_s: float = inf
     """The time after which the product may heal the fault by itself."""
     also: tuple[str, ...] = ()
-    """Other findings that are true of a victim, but need not be reported."""
+    """Other findings that are true, but need not be reported. Each names a victim or no node."""
     of_others: tuple[str, ...] = ()
-    """Causes that may be true of any member."""
+    """Findings that may be true of any member."""
     causes: tuple[str, ...] = ()
     """The findings that may be root causes, if not all of the above may."""
     has_majority: bool = True
@@ -54,8 +54,14 @@ _DOWN = Expected(("member_down",))
 _ONE_LINK = Expected(("peer_unreachable",), from_s=12.0, also=("no_quorum",))  # One may not reach the leader.
 _REBUILT = Expected(("corruption_alarm",), from_s=-5.0)
 _SLOW_DISK = Expected(("member_lagging", "disk_slow"), causes=("disk_slow",))
-_STARVED = Expected(("member_lagging", "cpu_starved"), from_s=20.0, causes=("cpu_starved",))
+_STARVED = Expected(
+    ("member_lagging", "cpu_starved"), from_s=20.0, also=("node_stalled", "target_type_down"), causes=("cpu_starved",)
+)
 _SLOW_LINK = Expected(("member_lagging", "link_slow"), from_s=20.0, causes=("link_slow",))
+_COMES_AND_GOES = ("member_down", "no_quorum", "node_not_ready")
+"""The states through which a member passes as it leaves and returns."""
+_EITHER_END = ("peer_unreachable", "api_unreachable")
+"""The findings about a broken link, which cannot tell its ends apart."""
 EXPECTED = {
     "kill": _DOWN,
     "pause": _DOWN,
@@ -63,15 +69,17 @@ EXPECTED = {
     **dict.fromkeys(("absent-tagged", "isolate", "isolate-leader", "one-way", "reset", "kill-gateway"), _DOWN),
     "majority-ring": _ONE_LINK,
     **dict.fromkeys(("ring", "bridge"), _ONE_LINK._replace(codes=())),  # The simulator has no connection errors.
-    "flap": Expected((), from_s=6.0, also=("member_down", "no_quorum", "member_lagging", "link_slow", "link_lossy")),
+    "flap": Expected(
+        (), from_s=6.0, also=(*_COMES_AND_GOES, "member_lagging", "link_slow", "link_lossy"), of_others=_EITHER_END
+    ),
     "packet-loss": Expected(
         ("link_lossy",),
-        from_s=24.0,
-        also=("member_lagging", "link_slow"),
-        of_others=("no_quorum",),
+        also=("member_down", "member_lagging", "link_slow"),
+        of_others=("no_quorum", "node_not_ready"),  # The victim may be their leader.
         causes=("link_lossy",),
     ),
-    "readdress": Expected((), from_s=0.0, also=("member_down", "no_quorum")),  # Its old connections must time out.
+    # Its old connections must time out.
+    "readdress": Expected((), from_s=0.0, also=_COMES_AND_GOES, of_others=_EITHER_END),
     "long-outage": Expected(("member_down",), of_others=("no_quorum",), has_majority=False),
     "slow-disk": Expected(("disk_slow",), from_s=8.0),
     "slow-disks": Expected(("disk_slow",), from_s=8.0, has_majority=False),
@@ -94,7 +102,7 @@ EXPECTED = {
     "destination-down": Expected(("destination_unavailable",), has_majority=False),
     "no-egress": Expected(("target_unreachable",)),
     "pause-cluster": Expected(("cluster_paused",), from_s=4.0, has_majority=False),
-    "wipe": Expected((), from_s=0.0, also=("member_down", "no_quorum")),  # It restarts without peers.
+    "wipe": Expected((), from_s=0.0, also=(*_COMES_AND_GOES, *_EITHER_END, "archive_files_missing")),
     "block-log": Expected(("log_blocked",), from_s=14.0),
     "dns-down": Expected(("dns_unavailable",)),
     "freeze-raft": Expected(("member_down",), from_s=11.0, until_s=19.0),
@@ -109,7 +117,7 @@ EXPECTED = {
 """Every kind of fault of the simulator and of the live harness."""
 OF_CLUSTER = ("cluster_paused", "clock_jump", "destination_unavailable")
 """The expected findings that name no node."""
-OF_VICTIM = ("node_not_ready", "peer_unreachable", "api_unreachable", "runs_held")
+OF_VICTIM = (*_EITHER_END, "node_not_ready", "runs_held", "archive_files_missing", "archive_failed")
 OF_WORK = ("quorum_at_risk", "runs_unplaceable", "tick_overdue", "started_late", "jobs_late")
 """The symptoms that any fault may have, beneath its cause. The first kind names a victim, and the second no node."""
 LINGERING = ("outage", "started_late", "node_stalled", "run_logs_lost")
@@ -132,7 +140,7 @@ def _misdiagnoses(history: History, fault: Fault) -> Iterator[str]:
     victims = members.intersection(fault.description.split()[1].split("+"))
     named: list[str | None] = [*victims] or [None]
     required = {(code, None if code in OF_CLUSTER else node) for code in expected.codes for node in named}
-    true = required | {*product(expected.also, victims), *product(expected.of_others, members)}
+    true = required | {*product(expected.also, [*victims, None]), *product(expected.of_others, members)}
     symptoms: set[Seen] = {*product(OF_VICTIM, victims), *product(OF_WORK, [None])}
     unrelated = _unrelated(history, fault)
     until_s = min(fault.at_s + expected.until_s, fault.healing_s or fault.until_s or inf)
