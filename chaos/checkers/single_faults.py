@@ -50,6 +50,7 @@ _INSTANT = Expected((), from_s=0.0, until_s=0.0)
 _INSTANT_OUTAGE = _INSTANT._replace(has_majority=False)
 _MEMBERS_HEALTHY = Expected((), from_s=6.0)
 """A lasting fault for which no member may be blamed."""
+_WORKER_DOWN = _MEMBERS_HEALTHY._replace(also=("workers_unavailable", "runs_held"))
 _DOWN = Expected(("member_down",))
 _ONE_LINK = Expected(("peer_unreachable",), from_s=12.0, also=("no_quorum",))  # One may not reach the leader.
 _REBUILT = Expected(("corruption_alarm",), from_s=-5.0)
@@ -107,8 +108,8 @@ EXPECTED = {
     "dns-down": Expected(("dns_unavailable",)),
     "freeze-raft": Expected(("member_down",), from_s=11.0, until_s=19.0),
     "s3-down": Expected(("s3_unavailable",), from_s=28.0),
-    **dict.fromkeys(("kill-worker", "pause-worker", "partition-worker", "learner", "worker"), _MEMBERS_HEALTHY),
-    **dict.fromkeys(("members", "slow-targets"), _MEMBERS_HEALTHY),
+    **dict.fromkeys(("kill-worker", "pause-worker", "partition-worker", "worker"), _WORKER_DOWN),
+    **dict.fromkeys(("learner", "members", "slow-targets"), _MEMBERS_HEALTHY),
     **dict.fromkeys(("leave", "restart", "long-restart", "rolling", "upgrade", "defrag", "damage"), _INSTANT),
     **dict.fromkeys(("transfer", "rotate-secret", "revoke-token", "kill-supervisor"), _INSTANT),
     **dict.fromkeys(("target", "echo", "old-socket", "reset-storm"), _INSTANT),
@@ -177,7 +178,7 @@ def _extra_causes(causes: set[Seen], true: set[Seen], expected: Expected) -> set
     """Return the root causes that are only symptoms of the fault, or that share their node with another."""
     allowed = {(code, node) for code, node in true if not expected.causes or code in expected.causes}
     per_node = Counter(node for _, node in causes)
-    return (causes - allowed) or {(code, node) for code, node in causes if per_node[node] > 1}
+    return (causes - allowed) or {(code, node) for code, node in causes if node and per_node[node] > 1}
 
 
 def findings_clear(history: History) -> Iterator[Violation]:
