@@ -48,9 +48,11 @@ class CertificateAuthority:
         if not matching:
             raise ValueError("the key does not match the certificate")
         certificate = max(matching, key=lambda one: one.not_valid_after_utc)
-        constraints = _extension(certificate, x509.BasicConstraints)
+        constraints, usage = _extension(certificate, x509.BasicConstraints), _extension(certificate, x509.KeyUsage)
         if constraints is None or not constraints.ca:
             raise ValueError("the certificate is not that of a CA")
+        if usage is None or not usage.key_cert_sign:
+            raise ValueError("clients would reject this CA; create it with -addext keyUsage=critical,keyCertSign")
         return cls(certificate, key)
 
     @property
@@ -60,6 +62,10 @@ class CertificateAuthority:
     @property
     def key_pem(self) -> bytes:
         return _key_pem(self.key)
+
+    @property
+    def limits_names(self) -> bool:
+        return _extension(self.certificate, x509.NameConstraints) is not None
 
     def issue(
         self, name: str, hosts: Iterable[str], lifetime: timedelta, now: datetime | None = None

@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 import logging
+import secrets
 from pathlib import Path
 
 from msgspec import json
@@ -11,8 +12,9 @@ from horae.server.authority import CertificateAuthority
 from horae.server.settings import ServeSettings
 from httpapi.formats.problem import PeerResponseLost
 from httpapi.framework.forwarding import Peers
-from node.base.access_keys import CLUSTER_TOKEN_S, cluster_token
+from node.base.access_keys import CLUSTER_TOKEN_S, SECRET_BYTES, cluster_token
 from node.base.clock import Clock
+from node.base.files import write_private
 from node.base.keyring import KeyStore
 from node.interface.access import CALLER, CLUSTER_KEY, Caller
 from node.interface.errors import Conflict
@@ -62,10 +64,15 @@ def node_files(settings: ServeSettings, authority: CertificateAuthority) -> Node
     )
 
 
-def request_membership(data_dir: Path) -> None:
-    """Make the node of this data directory ask for membership when it has caught up. Raises OSError."""
-    data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
-    (data_dir / REQUEST_NAME).touch()
+def request_membership(data_dir: Path) -> str:
+    """Make the node of this data directory ask for membership when it has caught up. Raises OSError.
+
+    Return the random secret in the request, which stays the same if the request is repeated.
+    """
+    request = data_dir / REQUEST_NAME
+    if not request.exists():
+        write_private(request, secrets.token_hex(SECRET_BYTES).encode())
+    return request.read_text()
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True, slots=True)

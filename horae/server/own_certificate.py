@@ -15,6 +15,9 @@ from horae.server.settings import ServeSettings
 from node.base.files import write_private
 from raftlog.transport.tls_files import TlsFilesError, WatchedFiles
 
+LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
+"""The names for a tunnel, a published port and a health check."""
+
 logger = logging.getLogger(__name__)
 
 
@@ -29,7 +32,7 @@ class OwnCertificate:
         self._ca_files = settings.tls_ca, settings.tls_ca_key
         self._path = settings.own_certificate
         self._node = settings.node_id
-        self._hosts = settings.certificate_hosts()
+        self._configured_hosts = settings.certificate_hosts()
         self._lifetime = timedelta(days=settings.tls_days)
         self._wall_ms = wall_ms
         self._failure = ""
@@ -59,6 +62,9 @@ class OwnCertificate:
 
     def _load_authority(self) -> None:
         self.authority = load_authority(*self._ca_files)
+        # One name outside a CA's constraints would make the whole certificate invalid.
+        loopback = () if self.authority.limits_names else LOOPBACK_HOSTS
+        self._hosts = list(dict.fromkeys([*self._configured_hosts, *loopback]))
 
     def _is_due(self, now: datetime) -> bool:
         try:

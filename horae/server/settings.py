@@ -215,7 +215,6 @@ class ServeSettings(ExecutionSettings):
         addresses = (self.advertised_http, self.advertised_raft, self.http)
         hosts = [split_address("http", address)[0] for address in addresses]
         hosts += [name.strip() for name in self.tls_names.split(",") if name.strip()]
-        hosts += ["localhost", "127.0.0.1", "::1"]
         return [host for host in dict.fromkeys(hosts) if not is_wildcard(host)]
 
     def api_tls_files(self) -> tuple[Path, Path] | None:

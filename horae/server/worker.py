@@ -32,7 +32,13 @@ from node.base.clock import SystemClock
 from node.base.config import ConfigError
 from node.base.worker_protocol import JoinRejected
 from node.worker.worker import Worker
-from raftlog.transport.tls_files import TlsFilesError, client_context
+from raftlog.transport.tls_files import (
+    RELOAD_PERIOD_S,
+    TlsFilesError,
+    WatchedFiles,
+    client_context,
+    load_ca_certificates,
+)
 
 if TYPE_CHECKING:
     from node.runner.tracing import AttemptTracer
@@ -71,6 +77,14 @@ def tls_context(settings: WorkerSettings) -> ssl.SSLContext | None:
         raise ConfigError(str(error)) from None
 
 
+async def follow_ca_file(tls: ssl.SSLContext, ca: Path, *, every_s: float = RELOAD_PERIOD_S) -> None:
+    """Trust the CAs that are added to the file, as members do, until cancelled."""
+    watched = WatchedFiles((ca,), lambda: load_ca_certificates(tls, ca))
+    while True:
+        await asyncio.sleep(every_s)
+        watched.reload()
+
+
 @asynccontextmanager
 async def open_worker(
     settings: WorkerSettings, node: str, connector: WorkerConnector, tracer: AttemptTracer | None = None
@@ -104,6 +118,8 @@ async def _run(
             stack.push_async_callback(asyncio.to_thread, tracer.close)
         connector = WorkerConnector(token, tls=tls, insecure=settings.insecure)
         stack.push_async_callback(connector.close)
+        if tls is not None and settings.tls_ca is not None:
+            stack.callback(asyncio.create_task(follow_ca_file(tls, settings.tls_ca)).cancel)
         for url in settings.urls:
             connector.prefetch(url)
         worker = await stack.enter_async_context(open_worker(settings, node, connector, tracer))

@@ -35,13 +35,18 @@ class Invitation(_Message, frozen=True, kw_only=True):
 
     token_id: str
     token: str
+    nodes: int
     expires_at: str
     servers: list[str]
 
 
 class JoinRequest(_Message, frozen=True, kw_only=True):
-    """A machine's request to join. Without `node`, the cluster chooses its ID."""
+    """A machine's request to join. Without `node`, the cluster chooses its ID.
 
+    `machine` is a random secret. A request that repeats it does not count as another machine.
+    """
+
+    machine: Annotated[str, msgspec.Meta(min_length=32, max_length=64)]
     raft: Annotated[str, msgspec.Meta(min_length=1, max_length=ADDRESS_LENGTH_MAX)]
     node: Annotated[str, msgspec.Meta(pattern=f"^{NODE_ID.pattern}")] | None = None
 

@@ -138,9 +138,9 @@ class Founding:
         stores = self._initial_stores()
         if not any(store.may_found for store in stores.values()):
             return (
-                "this node has an empty data directory and is waiting for a leader; check that its disk is mounted, "
-                "start the other members or restore a backup, or pass --bootstrap if this is the first start of a new "
-                "cluster"
+                "this node has an empty data directory and is waiting for a leader; unless it is new, check that its "
+                "disk is mounted, start the other members or restore a backup; only a cluster that was never founded "
+                "needs --bootstrap"
             )
         missing = ", ".join(member for member in self._own.members if member not in stores)
         if not missing:
@@ -166,7 +166,7 @@ class Founding:
             return f"{peer} is rebuilding a damaged database, so this node is waiting for the cluster's leader"
         if peer in own.members and store.origin != own.origin:
             return f"{peer} and this node were not restored from the same backup; restore the same file on every member"
-        if peer in own.members and store.members != own.members:
+        if peer in own.members and store.members != own.members and (own.may_found or store.may_found):
             return (
                 f"{peer} has the initial members {', '.join(store.members)}, but this node has "
                 f"{', '.join(own.members)}; use the same --peers on every member"

@@ -71,8 +71,9 @@ def load_pair(context: ssl.SSLContext, certificate: Path, key: Path, *, settings
 
 
 def load_ca_certificates(context: ssl.SSLContext, ca: Path, *, settings: str = "tls") -> None:
-    """Add the CA certificates in a file to `context`. Raises TlsFilesError."""
+    """Add the CA certificates in a file to `context`. An intermediate needs no root. Raises TlsFilesError."""
     _check_readable(f"{settings}-ca", ca)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         context.load_verify_locations(ca)
     except OSError as error:

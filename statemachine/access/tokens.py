@@ -63,15 +63,17 @@ def revoke_token(ctx: ApplyContext, command: RevokeToken) -> TokenReply:
 
 
 def use_join_token(ctx: ApplyContext, command: UseJoinToken) -> TokenReply:
-    """Count one use of a join token. A repeat counts too, because anybody can claim to be the same machine."""
+    """Count a machine against a join token. Its address does not identify it, because anybody can claim that."""
     token = find_token(ctx, command.token_id)
     if token is None or token.has_expired(ctx.now_ms):
         return TokenReply(code="unknown_token")
-    if len(token.joined) >= token.joins_max:
+    others = token.joined_besides(command.machine)
+    if len(others) >= token.joins_max:
         return TokenReply(code="token_used_up")
-    if any(other.node == command.node and other.raft != command.raft for other in _recently_joined(ctx)):
+    namesakes = (one for one in _recently_joined(ctx) if one.node == command.node and one.machine != command.machine)
+    if any(one.raft != command.raft for one in namesakes):
         return TokenReply(code="node_id_taken")
-    joined = (*token.joined, JoinedNode(node=command.node, raft=command.raft))
+    joined = (*others, JoinedNode(node=command.node, raft=command.raft, machine=command.machine))
     stored = msgspec.structs.replace(token, joined=joined)
     ctx.transaction.put(token.token_id.encode(), encode(stored), db=ctx.tables.tokens)
     return TokenReply()

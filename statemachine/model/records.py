@@ -939,6 +939,8 @@ class JoinedNode(Record, frozen=True, kw_only=True):
 
     node: str
     raft: str
+    machine: str
+    """The digest of a secret that the machine has chosen, with which it can repeat its request."""
 
 
 class Token(Record, frozen=True, kw_only=True):
@@ -965,8 +967,11 @@ class Token(Record, frozen=True, kw_only=True):
     owner_key: Annotated[str | None, OMIT_DEFAULT] = None
     """The key of an API token's owner, if `token_id` does not contain it (node/service/core/token_owners.py)."""
     joins_max: Annotated[int, OMIT_DEFAULT] = 0
-    """The number of times that a join token can be used."""
+    """The number of machines that a join token admits."""
     joined: Annotated[tuple[JoinedNode, ...], OMIT_DEFAULT] = ()
+
+    def joined_besides(self, machine: str) -> list[JoinedNode]:
+        return [one for one in self.joined if one.machine != machine]
 
     def has_expired(self, now_ms: int) -> bool:
         return self.expires_ms is not None and self.expires_ms <= now_ms

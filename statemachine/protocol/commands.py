@@ -996,6 +996,7 @@ class UseJoinToken(Command, frozen=True, kw_only=True, tag="use_join_token"):
     token_id: Annotated[str, Meta(min_length=1, max_length=TOKEN_ID_LENGTH_MAX)]
     node: NodeId
     raft: Address
+    machine: Annotated[str, Meta(max_length=2 * DIGEST_BYTES_MAX)]
 
 
 class TokenReply(Reply, frozen=True, kw_only=True, tag="token"):

@@ -140,7 +140,7 @@ def verify_backup(
             for _ in checked(one, _history_reader(file, endpoint)(header, one)):
                 pass
     if cluster_secret_file is not None:
-        _check_keys(cluster_secret_file, keys)
+        check_keys(cluster_secret_file, keys)
     summary = {"cluster_id": header.cluster_id, "created_at": header.created_at, "applied_index": header.applied_index}
     summary |= _history_summary(header, no_history)
     text = fields([*summary.items(), ("jobs", jobs), ("encryption_keys", ", ".join(keys) or "none needed")])
@@ -153,7 +153,8 @@ def _describe_settings(header: BackupHeader) -> str:
     return lines and f"\n\nThe old cluster had these settings. Check that each restored node has them too:{lines}"
 
 
-def _check_keys(cluster_secret_file: Path, needed: list[str]) -> None:
+def check_keys(cluster_secret_file: Path, needed: list[str]) -> None:
+    """Raise CommandFailed unless the file has the encryption keys with these fingerprints."""
     present = read_secret_file(cluster_secret_file).encryption_key.fingerprints
     if missing := [key for key in needed if key not in present]:
         raise CommandFailed(

@@ -278,7 +278,7 @@ def read_settings(config: Path) -> ServeSettings:
     try:
         settings.validate()
     except ConfigError as error:
-        raise click.UsageError(f"{config}: {error}") from None
+        raise click.UsageError(str(error)) from None
     return settings
 
 

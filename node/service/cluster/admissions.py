@@ -50,23 +50,31 @@ class Admissions(BaseService):
         if reply.code == "tokens_limit":
             raise Conflict("The cluster has too many tokens. Revoke some first.")
         expect_ok(reply)
-        servers = [session.http for session in sessions]
-        return Invitation(token_id=token_id, token=text, expires_at=rfc3339(expires_ms), servers=servers)
+        return Invitation(
+            token_id=token_id,
+            token=text,
+            nodes=request.nodes,
+            expires_at=rfc3339(expires_ms),
+            servers=[session.http for session in sessions],
+        )
 
     async def admit(self, token_id: str, request: JoinRequest) -> Admission:
         """Use the join token once, and return the new node's files. A refusal does not use it."""
         _check_address(request.raft)
         files = self._files()
         keyring = self._settled_keyring()
+        machine = token_digest(request.machine).hex()
         # Each failure means that another machine has taken the ID first, and only so many can be joining.
         for _ in range(MEMBERS_MAX):
             with await self._reads.open() as (view, _):
-                self._check_token(view.token(token_id), keyring)
+                self._check_token(view.token(token_id), keyring, machine)
                 members = self._deps.log.status.members
                 addresses = _addresses(view, self._deps.identity.raft_addresses, members)
                 live = {session.node for session in view.sessions() if session.live}
             node = _choose_id(request, addresses, live, members)
-            command = UseJoinToken(now_ms=self._clock.wall_ms(), token_id=token_id, node=node, raft=request.raft)
+            command = UseJoinToken(
+                now_ms=self._clock.wall_ms(), token_id=token_id, node=node, raft=request.raft, machine=machine
+            )
             reply = await self._proposer.propose(command)
             if reply.code in ("node_id_taken", "token_used_up", "unknown_token"):
                 continue  # The next read finds the reason.
@@ -97,13 +105,13 @@ class Admissions(BaseService):
             raise Conflict("The cluster secret is being rotated. Finish `horae cluster keys rotate` first.")
         return keyring
 
-    def _check_token(self, token: Token | None, keyring: Keyring) -> None:
+    def _check_token(self, token: Token | None, keyring: Keyring, machine: str) -> None:
         if token is None or token.has_expired(self._clock.wall_ms()):
             raise Unauthorized("The join token has expired or been revoked.")
         text = join_token(keyring.cluster_secret.primary, token.token_id, self._deps.log.status.cluster_id)
         if not token_matches(text, token.digest):
             raise Unauthorized("The join token is from before a key rotation, a restore or a recovery.")
-        if len(token.joined) >= token.joins_max:
+        if len(token.joined_besides(machine)) >= token.joins_max:
             users = ", ".join(f"{one.node} at {one.raft}" for one in token.joined)
             raise Conflict(f"The join token is used up: it has admitted {users}. {_ANOTHER}")
 

@@ -1,5 +1,6 @@
 """A node issues and renews its own certificate."""
 
+import asyncio
 import ssl
 import subprocess
 from contextlib import suppress
@@ -18,10 +19,13 @@ from horae.server.authority import CA_LIFETIME, CertificateAuthority
 from horae.server.joining import node_files
 from horae.server.settings import ServeSettings
 from horae.server.tls import NodeTls
+from horae.server.worker import follow_ca_file
 from node.base.config import ConfigError
 from node.interface.joining import NodeFiles
+from raftlog.transport.tls_files import client_context
 
 DAY = timedelta(days=1)
+KEY_USAGE = ("-addext", "keyUsage=critical,keyCertSign")
 
 
 class Node:
@@ -69,10 +73,10 @@ class Node:
     def findings(self) -> set[str]:
         return {finding.code for finding in self.tls.expiry.findings("n1")}
 
-    def handshake(self, host: str) -> None:
-        """Connect to the API with strict verification. Raises SSLError."""
+    def handshake(self, host: str, context: ssl.SSLContext | None = None) -> None:
+        """Connect to the API, by default with strict verification. Raises SSLError."""
         pipes = ssl.MemoryBIO(), ssl.MemoryBIO()
-        context = ssl.create_default_context(cafile=self.folder / "ca.pem")
+        context = context or ssl.create_default_context(cafile=self.folder / "ca.pem")
         client = context.wrap_bio(*pipes, server_hostname=host)
         for side in (client, self.tls.listener.wrap_bio(*pipes[::-1], server_side=True)) * 3:
             with suppress(ssl.SSLWantReadError):
@@ -159,13 +163,44 @@ def test_failed_renewal_is_logged_once_reported_and_retried(
     assert node.findings() == set()
 
 
-def test_rsa_ca_from_openssl_works(node: Node) -> None:
-    usage = ("-addext", "keyUsage=critical,keyCertSign")
-    command = ["openssl", "req", "-x509", "-nodes", "-subj", "/CN=own", "-keyout", "ca.key", "-out", "ca.pem", *usage]
+def openssl_ca(node: Node, *arguments: str, name: str = "ca") -> None:
+    files = ("-keyout", f"{name}.key", "-out", f"{name}.pem")
+    command = ["openssl", "req", "-x509", "-nodes", "-subj", f"/CN={name}", *files, *arguments]
     subprocess.run(command, cwd=node.folder, check=True, capture_output=True)
     node.now = datetime.now(UTC) + timedelta(seconds=1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "more",
+    [(), ("-CA", "root.pem", "-CAkey", "root.key"), ("-addext", "nameConstraints=critical,permitted;DNS:.test")],
+    ids=["root", "intermediate without its root", "limited to names"],
+)
+def test_rsa_ca_from_openssl_works_for_clients_and_peers(node: Node, more: tuple[str, ...]) -> None:
+    openssl_ca(node, *KEY_USAGE, name="root")
+    openssl_ca(node, *KEY_USAGE, *more)
     node.start()
     node.handshake("node1.test")
+    node.handshake("node1.test", node.tls.peers)
+
+
+def test_ca_that_clients_would_reject_is_refused(node: Node) -> None:
+    openssl_ca(node, "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256")
+    with pytest.raises(ConfigError, match="keyUsage"):
+        node.start()
+
+
+async def test_worker_trusts_a_ca_that_is_added_to_its_file(node: Node) -> None:
+    trusted = client_context(node.folder / "ca.pem")
+    following = asyncio.create_task(follow_ca_file(trusted, node.folder / "ca.pem", every_s=0))
+    await asyncio.sleep(0)
+    node.use(CertificateAuthority.create("second"))
+    node.start()
+    with pytest.raises(ssl.SSLCertVerificationError):
+        node.handshake("node1.test", trusted)
+    await asyncio.sleep(0)
+    following.cancel()
+    node.handshake("node1.test", trusted)
 
 
 @pytest.mark.parametrize(
@@ -197,6 +232,6 @@ def test_new_node_gets_the_shared_settings_and_only_the_names_of_the_others(node
     assert files.other_settings == ["tags", "allow_commands"]
     directory = NodeDirectory(node.folder)
     directory.configure("n2", NodeAddress.parse("10.0.0.2"), {"n2": "10.0.0.2:7101"}, files.settings)
-    joined = read_settings(directory.config)
+    joined = read_settings(directory.save())
     assert {name: getattr(joined, name) for name in shared} == shared
     assert (joined.tls_names, joined.allow_commands, joined.tags) == (node.settings.tls_names, False, {})

@@ -90,6 +90,15 @@ def test_one_member_with_bootstrap_is_enough_and_none_is_not(new: Bench) -> None
     assert len(leaders(new)) == 1
 
 
+@pytest.mark.parametrize("bootstrap", [True, False])
+def test_different_peers_matter_only_for_founding(new: Bench, bootstrap: bool) -> None:
+    new.start("n2", bootstrap=False, peers=("n1", "n2"))
+    new.start("n1", bootstrap=bootstrap)
+    new.connect("n1", "n2")
+    new.run(1)
+    assert ("same --peers" in new.nodes["n2"].status.waiting_reason) == bootstrap
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("survivor_first", [True, False])
 @pytest.mark.parametrize("survivor", ["n1", "n3"])

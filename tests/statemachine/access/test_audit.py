@@ -89,7 +89,7 @@ def test_each_command_records_its_subject(driver: Driver) -> None:
         (c.CreateToken(**now, token=token), ("create_token", "T", "ci", "t", None, None, "ok")),
         (c.RevokeToken(**now, token_id="T"), ("revoke_token", "T", "ci", "t", None, None, "ok")),
         (
-            c.UseJoinToken(**now, token_id="T", node="n2", raft="b:1"),
+            c.UseJoinToken(**now, token_id="T", node="n2", raft="b:1", machine="m"),
             ("use_join_token", "n2", None, None, None, None, "unknown_token"),
         ),
         (c.RevokeToken(**now, token_id="T"), ("revoke_token", "T", None, None, None, None, "unknown_token")),

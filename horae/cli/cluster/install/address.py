@@ -89,8 +89,13 @@ def parse_host(text: str) -> str:
 
 def parse_servers(text: str) -> list[Address]:
     """Parse comma-separated API addresses, which may be written as URLs. Raises UsageError."""
-    parts = (part.strip().removeprefix("https://").rstrip("/") for part in text.split(","))
-    return [Address(one.host, one.http_port) for one in map(NodeAddress.parse, parts)]
+    servers = []
+    for part in text.split(","):
+        match = NODE_SPEC.fullmatch(part.strip().removeprefix("https://").rstrip("/"))
+        if match is None or match[1] or match[4] or not 0 < int(match[3] or HTTP_PORT) < 65536:
+            raise click.UsageError(f"Expected a member's API address, such as 10.0.0.1:{HTTP_PORT}, before --token.")
+        servers.append(Address(parse_host(match[2]), int(match[3] or HTTP_PORT)))
+    return servers
 
 
 def _listen_host(host: str) -> str:

@@ -139,7 +139,9 @@ def invite(path: Path, nodes: int, lifetime_s: int) -> None:
     from node.interface.joining import InviteRequest
 
     config = path.resolve() / CONFIG
-    LocalNode(config).invite(InviteRequest(nodes=nodes, lifetime_s=lifetime_s), systemd=systemd.runs(config))
+    node = LocalNode(config)
+    invitation = node.invite(InviteRequest(nodes=nodes, lifetime_s=lifetime_s))
+    node.show(invitation, systemd=systemd.runs(config))
 
 
 @click.command()

@@ -59,7 +59,7 @@ class NodeDirectory:
         return str(value) if isinstance(value, str) else None
 
     def set(self, name: str, value: object) -> None:
-        """Change a setting for the next `configure`."""
+        """Change a setting for the next `save`."""
         self._document.pop(name.replace("_", "-"), None)
         self._document[name] = value
 
@@ -83,12 +83,12 @@ class NodeDirectory:
     def has_data(self) -> bool:
         """Return whether the data directory has any content. Raises CommandFailed."""
         with file_errors():
-            return self.data_dir.exists() and any(path.name not in _NOT_DATA for path in self.data_dir.iterdir())
+            return self.data_dir.exists() and any(map(_is_data, self.data_dir.iterdir()))
 
     def configure(
         self, node: str, address: NodeAddress, peers: Mapping[str, str], defaults: Mapping[str, object]
     ) -> None:
-        """Write horae.toml. `defaults` apply unless the file has its own value. Raises CommandFailed."""
+        """Set the node's identity for the next `save`. `defaults` apply unless the file has its own value."""
         peer_table = tomlkit.inline_table()  # A setting that is appended to the file would end up in a normal table.
         peer_table.update(peers)
         own = {"node_id": node, "data_dir": self._data_dir, **address.settings(), "peers": peer_table}
@@ -99,7 +99,11 @@ class NodeDirectory:
         present = {key.replace("-", "_") for key in self._document}
         self._document.update(own)
         self._document.update({name: value for name, value in defaults.items() if name not in present})
-        self.write(CONFIG, tomlkit.dumps(self._document).encode())
+
+    def save(self, name: str = CONFIG) -> Path:
+        """Write the settings to a file in this directory, and return its path. Raises CommandFailed."""
+        self.write(name, tomlkit.dumps(self._document).encode())
+        return self.path / name
 
 
 def read_file(path: Path) -> bytes | None:
@@ -120,6 +124,11 @@ def file_errors() -> Iterator[None]:
         is_unprivileged = isinstance(error, PermissionError) and os.geteuid() != 0
         remedy = " Run the command as root, or choose another --dir." if is_unprivileged else ""
         raise CommandFailed(f"{error.filename or 'Cannot write'}: {error.strerror or error}.{remedy}") from None
+
+
+def _is_data(path: Path) -> bool:
+    """Return False for what a file system or an interrupted command leaves in a directory."""
+    return not any(path.name == name or path.name.startswith(f".{name}.") for name in _NOT_DATA)
 
 
 def _create_directory(path: Path, mode: int) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import click
 
+from horae.cli.cluster.backup import check_keys
 from horae.cli.cluster.install.address import NodeAddress
 from horae.cli.cluster.install.directory import (
     CA,
@@ -29,8 +30,10 @@ from horae.cli.support.connection import read_secret_file
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_cluster_id, write_contexts
 from horae.server.authority import CertificateAuthority
 from node.base.keyring import Keyring
-from node.interface.joining import LIFETIME_S_DEFAULT, InviteRequest
+from node.interface.joining import LIFETIME_S_DEFAULT, Invitation, InviteRequest
 from node.launcher.process import HORAE, death_signal
+from node.service.backups.format import needed_keys
+from statemachine.reader import StateMissing
 
 FIRST_NODE = "n1"
 START_TIMEOUT_S = 120.0
@@ -52,17 +55,21 @@ def found(
     _check_new(directory, context)
     address.check_free()
     directory.check_writable()
-    with _undone_on_failure(directory):
+    _configure(directory, address)
+    with _undone_on_failure(directory), _draft_config(directory) as config:
         _write_keys(directory)
-        _configure(directory, address)
-        node = LocalNode(directory.config)
-        with _bootstrapped(directory, node):
+        node = LocalNode(config)
+        with _bootstrapped(config, node):
             cluster_id = node.call(lambda client: client.cluster())["cluster_id"]
             token = node.call(lambda client: client.create_token("admin", role="admin"))["token"]
-            directory.write(TOKEN, f"{token}\n".encode())
-            click.echo(f"Founded cluster {cluster_id}. Keep a copy of {directory.path} with your backups.", err=True)
-            _invite(node, members, service)
+            invitation = _invite(node, members)
+        directory.write(TOKEN, f"{token}\n".encode())
         _save_context(context, directory, node, cluster_id)
+    directory.save()
+    click.echo(f"Founded cluster {cluster_id}. Keep a copy of {directory.path} with your backups.", err=True)
+    _suggest_context(context)
+    if invitation is not None:
+        node.show(invitation, systemd=service is not None)
     _start(directory, node, service)
 
 
@@ -81,6 +88,7 @@ def found_restored(
     keyring = read_secret_file(saved / SECRET)
     if directory.path != saved.resolve() and directory.read(SECRET) not in (None, read_file(saved / SECRET)):
         raise CommandFailed(f"{directory.path} has other keys, and nothing was changed. Move it away first.")
+    _check_restored_keys(directory, saved)
     address.check_free()
     directory.check_writable()
     _copy_files(saved, directory)
@@ -91,16 +99,26 @@ def found_restored(
     if directory.setting("backup_store") is None:
         _warn("no backup_store was copied; add the settings that `horae cluster verify-backup` lists")
     _configure(directory, address)
-    node = LocalNode(directory.config)
+    node = LocalNode(directory.save())
     if directory.read(TOKEN) is None:
         _warn(f"{saved} has no {TOKEN}; use an old admin token, or get one with `horae token bootstrap`")
     else:
         _save_context(context, directory, node, cluster_id="")
+        _suggest_context(context)
     _start(directory, node, service)
     if service is None:
         click.echo("Then run `horae cluster invite` here for the other members.", err=True)
-    else:
-        _invite(node, members, service)
+    elif invitation := _invite(node, members):
+        node.show(invitation, systemd=True)
+
+
+def _check_restored_keys(directory: NodeDirectory, saved: Path) -> None:
+    """Raise CommandFailed unless the saved keys fit the backup. The first start ties the data directory to them."""
+    try:
+        needed = needed_keys(directory.data_dir)
+    except StateMissing:
+        raise CommandFailed(f"{directory.data_dir} is not a restored backup. Move it away, and restore one.") from None
+    check_keys(saved / SECRET, needed)
 
 
 def _check_new(directory: NodeDirectory, context: str) -> None:
@@ -111,8 +129,8 @@ def _check_new(directory: NodeDirectory, context: str) -> None:
         )
     if directory.has_data():
         raise CommandFailed(
-            f"{directory.data_dir} is not empty, and nothing was changed. Move it away, or pass --from if it is a "
-            "restored backup."
+            f"{directory.data_dir} is not empty, and nothing was changed. Move it away, for example after an "
+            "interrupted init, or pass --from if it is a restored backup."
         )
     if context in read_contexts(contexts_path()).known:
         remedy = f"Choose another --name, or run `horae context remove {context}`."
@@ -122,7 +140,6 @@ def _check_new(directory: NodeDirectory, context: str) -> None:
 @contextmanager
 def _undone_on_failure(directory: NodeDirectory) -> Iterator[None]:
     """Leave the machine as it was after an error or Ctrl-C, so that the command can be repeated."""
-    settings = directory.read(CONFIG)
     data_before = set(directory.data_dir.iterdir())
     try:
         yield
@@ -134,9 +151,18 @@ def _undone_on_failure(directory: NodeDirectory) -> Iterator[None]:
                 shutil.rmtree(path)
             else:
                 path.unlink()
-        if settings is not None:
-            directory.write(CONFIG, settings)
         raise
+
+
+@contextmanager
+def _draft_config(directory: NodeDirectory) -> Iterator[Path]:
+    """Yield a temporary file with the settings. If the command is killed, horae.toml then names no missing cluster."""
+    draft = directory.save(f".{CONFIG}.draft")
+    try:
+        yield draft
+    finally:
+        draft.unlink()
+        directory.written.remove(draft)
 
 
 def _write_keys(directory: NodeDirectory) -> None:
@@ -166,9 +192,9 @@ def _configure(directory: NodeDirectory, address: NodeAddress) -> None:
 
 
 @contextmanager
-def _bootstrapped(directory: NodeDirectory, node: LocalNode) -> Iterator[None]:
+def _bootstrapped(config: Path, node: LocalNode) -> Iterator[None]:
     """Run the node with --bootstrap during the block. Raises CommandFailed if it does not become ready."""
-    command = [*HORAE, "serve", "--config", str(directory.config), "--bootstrap", "--bootstrap-wait-s", "0"]
+    command = [*HORAE, "serve", "--config", str(config), "--bootstrap", "--bootstrap-wait-s", "0"]
     with (
         tempfile.TemporaryFile("w+", errors="replace") as log,
         subprocess.Popen(
@@ -180,7 +206,7 @@ def _bootstrapped(directory: NodeDirectory, node: LocalNode) -> Iterator[None]:
             if reason is not None:
                 log.seek(0)
                 last_lines = "".join(log.readlines()[-LOG_LINES_SHOWN:])
-                raise CommandFailed(f"The node did not start, and nothing was changed. Its log ends:\n{last_lines}")
+                raise CommandFailed(f"The node is not ready, and nothing was changed: {reason}\n{last_lines}")
             yield
         finally:
             process.terminate()
@@ -197,13 +223,15 @@ def _save_context(name: str, directory: NodeDirectory, node: LocalNode, cluster_
     current = contexts.current or name
     write_contexts(contexts_path(), replace(contexts, current=current, known={**contexts.known, name: context}))
     write_cluster_id(name, cluster_id)
-    if current != name:
+
+
+def _suggest_context(name: str) -> None:
+    if read_contexts(contexts_path()).current != name:
         click.echo(f"To sign in to it, run `horae context use {name}`.", err=True)
 
 
-def _invite(node: LocalNode, members: int, service: Service | None) -> None:
-    if members > 1:
-        node.invite(InviteRequest(nodes=members - 1, lifetime_s=LIFETIME_S_DEFAULT), systemd=service is not None)
+def _invite(node: LocalNode, members: int) -> Invitation | None:
+    return None if members == 1 else node.invite(InviteRequest(nodes=members - 1, lifetime_s=LIFETIME_S_DEFAULT))
 
 
 def _start(directory: NodeDirectory, node: LocalNode, service: Service | None) -> None:

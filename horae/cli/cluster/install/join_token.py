@@ -9,6 +9,7 @@ import re
 import socket
 import ssl
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 import click
@@ -24,6 +25,7 @@ CONNECT_TIMEOUT_S = 5.0
 STARTING_S = 15.0
 """Time for a node that has just been started to listen."""
 RETRY_EVERY_S = 0.25
+_OTHER_CA = "has another CA: a token is valid only for its own cluster and CA, exactly as it was printed"
 _TOKEN = re.compile(rf"(hor_[\w-]+):([0-9a-f]{{{FINGERPRINT_DIGITS}}})", re.ASCII)
 
 
@@ -44,7 +46,7 @@ class JoinToken:
     @classmethod
     def parse(cls, text: str) -> JoinToken:
         """Raises UsageError, which does not quote the text."""
-        match = _TOKEN.fullmatch(text.strip())
+        match = _TOKEN.fullmatch("".join(text.split()))  # A terminal may have wrapped the line.
         if match is None:
             raise click.UsageError("--token is not a complete join token. Copy the line from `horae cluster invite`.")
         return cls(match[1], match[2])
@@ -60,13 +62,14 @@ class JoinToken:
         """Return the first server that belongs to the token's cluster. Raises CommandFailed or ClusterUnavailable."""
         clock = SystemClock().monotonic
         deadline_s = clock() + STARTING_S
-        while True:
-            try:
+        with suppress(ClusterUnavailable):
+            return self._first_verified(servers)
+        click.echo(f"Waiting up to {STARTING_S:g} s for a member to respond.", err=True)
+        while clock() < deadline_s:
+            with suppress(ClusterUnavailable):
                 return self._first_verified(servers)
-            except ClusterUnavailable:
-                if clock() > deadline_s:
-                    raise
             asyncio.run(asyncio.sleep(RETRY_EVERY_S))
+        return self._first_verified(servers)
 
     def _first_verified(self, servers: Sequence[Address]) -> Contact:
         unreachable, foreign = [], []
@@ -79,7 +82,7 @@ class JoinToken:
                 unreachable.append(f"{server}: {error.strerror or error}")
         reasons = "".join(f"\n  {reason}" for reason in foreign + unreachable)
         if foreign:
-            raise CommandFailed(f"The token is valid only for its own cluster, and was not sent:{reasons}")
+            raise CommandFailed(f"The token was not sent, because no server matches it:{reasons}")
         raise ClusterUnavailable(f"Cannot reach the cluster. Check that the node runs, and the firewall:{reasons}")
 
     def _verified(self, server: Address) -> Contact:
@@ -94,13 +97,13 @@ class JoinToken:
         except ValueError:
             ca = None
         if ca is None:
-            raise _Foreign("belongs to another cluster")
+            raise _Foreign(_OTHER_CA)
         tls = ssl.create_default_context(cadata=ca.public_bytes(Encoding.DER))
         try:
             with _connect(server, tls) as connection:
                 return Contact(server=server, local_host=connection.getsockname()[0], tls=tls)
         except ssl.SSLCertVerificationError as error:
-            raise _Foreign(f"has no valid certificate of this cluster: {error.verify_message}") from None
+            raise _Foreign(f"has an invalid certificate ({error.verify_message}); use the printed address") from None
 
 
 class _Foreign(Exception):

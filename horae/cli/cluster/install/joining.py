@@ -35,7 +35,9 @@ def join(
     address = _address(directory, contact, spec, listen)
     address.check_free()
     directory.check_writable()
-    admission = _request_admission(contact, token, address)
+    with file_errors():
+        machine = request_membership(directory.data_dir)
+    admission = _request_admission(contact, token, JoinRequest(machine=machine, node=address.node, raft=address.raft))
     _write_files(directory, address, admission)
     _describe(admission, directory)
     if service is None:
@@ -89,10 +91,9 @@ def _former_address(directory: NodeDirectory) -> NodeAddress | None:
     return NodeAddress(node=node, host=host, listen_host=listen_host, http_port=http_port, raft_port=raft_port)
 
 
-def _request_admission(contact: Contact, token: JoinToken, address: NodeAddress) -> Admission:
-    request = post(JOIN_PATH, JoinRequest(node=address.node, raft=address.raft), Admission)
+def _request_admission(contact: Contact, token: JoinToken, request: JoinRequest) -> Admission:
     try:
-        return call_node(contact.server, token.api_token, contact.tls, request)
+        return call_node(contact.server, token.api_token, contact.tls, post(JOIN_PATH, request, Admission))
     except AuthError as error:
         raise CommandFailed(f"{failure(error).message} Run `horae cluster invite` on a member for another.") from None
     except ClientError as error:
@@ -104,8 +105,7 @@ def _write_files(directory: NodeDirectory, address: NodeAddress, admission: Admi
     directory.write(CA_KEY, admission.files.ca_key.encode())
     directory.write(SECRET, admission.keyring.encode())
     directory.configure(admission.node, address, admission.peers, admission.files.settings)
-    with file_errors():
-        request_membership(directory.data_dir)
+    directory.save()
 
 
 def _describe(admission: Admission, directory: NodeDirectory) -> None:

@@ -19,11 +19,10 @@ from horae.cli.support.output import format_time, sanitize
 from horae.server.authority import fingerprint
 from horae.server.bind_policy import is_wildcard
 from horae.server.own_certificate import load_authority
-from horae_sdk import AsyncClient, ClientError, NoQuorum, Refused
+from horae_sdk import AsyncClient, ClientError, NoQuorum, Refused, Unreachable
 from node.base.access_keys import CLUSTER_TOKEN_S, cluster_token
 from node.base.clock import SystemClock
 from node.base.config import split_address
-from node.base.wording import plural
 from node.interface.joining import INVITE_PATH, Invitation, InviteRequest
 from raftlog.base.addresses import Address
 from raftlog.transport.tls_files import TlsFilesError
@@ -80,6 +79,7 @@ class LocalNode:
         self._secret = read_secret_file(settings.cluster_secret_file).cluster_secret.primary
         host, port = split_address("http", settings.http)
         self._address = Address("localhost" if is_wildcard(host) else host, port)
+        self._tls.check_hostname = not is_wildcard(host)  # The CA's constraints may exclude the name localhost.
 
     def call[T](self, work: Work[T]) -> T:
         """Raises CommandFailed or ClusterUnavailable."""
@@ -114,15 +114,19 @@ class LocalNode:
         try:
             is_member = self._call(role, retry_s=0) in ("leader", "follower")
         except ClientError as error:
+            if isinstance(error, Unreachable) and error.certificate_rejected:
+                raise CommandFailed(f"The CA's certificates are not valid here: {error.detail}") from None
             return sanitize(error.detail)
         return None if is_member else "the leader has not accepted the node as a member; the node's log says why"
 
-    def invite(self, request: InviteRequest, *, systemd: bool) -> None:
-        """Create a join token, and print the command that uses it. Only the command goes to standard output."""
-        invitation = self.call(post(INVITE_PATH, request, Invitation))
+    def invite(self, request: InviteRequest) -> Invitation:
+        return self.call(post(INVITE_PATH, request, Invitation))
+
+    def show(self, invitation: Invitation, *, systemd: bool) -> None:
+        """Print the command that uses a join token. Only the command goes to standard output."""
         token = JoinToken(invitation.token, fingerprint(self._ca))
         words = ["horae", "cluster", "join", ",".join(invitation.servers), "--token", token.text]
-        machines = "one more machine" if request.nodes == 1 else f"each of {plural(request.nodes, 'more machine')}"
+        machines = "one more machine" if invitation.nodes == 1 else f"each of {invitation.nodes} more machines"
         click.echo(f"Run this on {machines} before {format_time(invitation.expires_at)}:\n", err=True)
         click.echo(shlex.join(words + ["--systemd"] * systemd))
         click.echo(

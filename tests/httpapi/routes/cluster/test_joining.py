@@ -1,6 +1,7 @@
 """Join tokens, and the ID and keys that a machine gets for one."""
 
 import asyncio
+import secrets
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -39,7 +40,8 @@ async def invite(api: TestClient, nodes: int = 1) -> dict[str, Any]:
 
 
 async def join(api: TestClient, invitation: dict[str, Any], raft: str = "b:1", **more: Any) -> tuple[int, Any]:
-    response = await api.post(JOIN_PATH, json={"raft": raft, **more}, headers=bearer(invitation["token"]))
+    request = {"raft": raft, "machine": secrets.token_hex(16), **more}
+    response = await api.post(JOIN_PATH, json=request, headers=bearer(invitation["token"]))
     body = await response.json()
     assert response.status == 200 or "keyring" not in body
     return response.status, body if response.status == 200 else body["detail"]
@@ -59,6 +61,14 @@ async def test_reused_token_is_refused_and_names_the_machines_that_used_it(api: 
     for raft in ("b:1", "thief:1"):
         status, detail = await join(api, invitation, raft)
         assert status == 409 and "n2 at thief:1" in detail
+
+
+async def test_machine_that_repeats_its_request_keeps_its_id_and_counts_once(api: TestClient) -> None:
+    invitation = await invite(api, nodes=2)
+    assert (await join(api, invitation, "b:1", machine="b" * 32))[1]["node"] == "n2"
+    assert (await join(api, invitation, "b:1", machine="b" * 32))[1]["node"] == "n2"
+    assert (await join(api, invitation, "c:1"))[1]["node"] == "n3"
+    assert (await join(api, invitation, "b:1", machine="b" * 32))[1]["node"] == "n2"
 
 
 async def test_expired_token_is_refused(api: TestClient, backend: Backend) -> None:

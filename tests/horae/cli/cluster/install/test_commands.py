@@ -17,8 +17,13 @@ from horae.cli.cluster.install.directory import NodeDirectory
 from horae.cli.commands.serve import read_settings
 from horae.cli.main import main
 from horae.server.authority import fingerprint
+from node.base.keyring import Keyring
 from node.launcher.ports import PortBlock
+from statemachine.model.records import Secret
+from statemachine.protocol.commands import PutSecret
 from tests.support.certificates import Authority
+from tests.support.httpapi.backend import CLUSTER_SECRET
+from tests.support.httpapi.threaded import serve_in_thread
 
 API_TOKEN = "hor_01JD_secret"
 
@@ -124,10 +129,21 @@ def test_init_names_a_port_in_use() -> None:
         assert "in use" in cluster("init", f"127.0.0.1:{taken.getsockname()[1]}", exit_code=1)
 
 
-def test_init_from_saved_keys_needs_a_restored_backup(free: str) -> None:
-    write("saved/secret", "0123456789abcdef")
+def test_init_from_saved_keys_needs_a_restored_backup_that_they_fit(free: str) -> None:
+    write("saved/secret", "another cluster's secret")
     assert "horae cluster restore" in cluster("init", free, "--from", "saved", exit_code=1)
-    write("node/data/db", "")
+    write("node/data/notes", "")
+    assert "not a restored backup" in cluster("init", free, "--from", "saved", exit_code=1)
+    Path("node/data/notes").unlink()
+    with serve_in_thread() as server:
+        [key] = Keyring.of_secret(CLUSTER_SECRET).encryption_key.fingerprints
+        secret = Secret(team="t", name="k", sealed=b"s", key=key)
+        server.backend.apply(PutSecret(now_ms=1, secret=secret, expected_version=0))
+        for arguments in (("backup", "b", "--server", server.address), ("restore", "b", "--data-dir", "node/data")):
+            assert CliRunner().invoke(main, ["cluster", *arguments]).exit_code == 0
+    assert key in cluster("init", free, "--from", "saved", exit_code=1)
+
+    write("saved/secret", CLUSTER_SECRET.decode())
     output = cluster("init", free, "--from", "saved", exit_code=0)
     assert all(lost in output for lost in ("backup_store", "ca.key", "admin.token"))
     assert not read_settings(Path("node/horae.toml")).bootstrap
@@ -137,8 +153,9 @@ def test_configuration_keeps_the_operators_settings_and_comments() -> None:
     write("node/horae.toml", 'bootstrap = true\ntls-cert = "a"\n# a week\nkeep-days = 7\n[tags]\nrack = "a"\n')
     address = NodeAddress.parse("Node2.example.com:443:7000")
     defaults = {"keep_days": 30, "log_format": "json"}
-    NodeDirectory(Path("node")).configure("n2", address, {"n1": "[fd00::1]:7101", "n2": address.raft}, defaults)
-    settings = read_settings(Path("node/horae.toml"))
+    directory = NodeDirectory(Path("node"))
+    directory.configure("n2", address, {"n1": "[fd00::1]:7101", "n2": address.raft}, defaults)
+    settings = read_settings(directory.save())
     assert (settings.keep_days, settings.log_format, settings.tags) == (7, "json", {"rack": "a"})
     assert (settings.http, settings.advertised_http) == ("0.0.0.0:443", "node2.example.com:443")
     assert settings.peers == {"n1": "[fd00::1]:7101", "n2": "node2.example.com:7000"}
@@ -170,7 +187,7 @@ def test_token_is_not_sent_to_an_impostor(shows_the_real_ca: bool, tmp_path: Pat
     certificate.write_bytes(certificate.read_bytes() + shown.file.read_bytes())
     with tls_server(certificate, key) as (address, received):
         output = cluster("join", address, "--token", token_of(real), "--node", free, exit_code=1)
-    assert "valid only for its own cluster" in output
+    assert ("invalid certificate" if shows_the_real_ca else "valid only for its own cluster") in output
     assert not any(received) and not Path("node").exists()
 
 
