@@ -4,7 +4,6 @@ A description is built by the code that builds the real request, from a target i
 never reads a secret's value, so it cannot show one in any encoding.
 """
 
-import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Annotated, Any
@@ -12,6 +11,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from executor.base.credentials import masked_target
 from executor.base.environment import attempt_metadata, attempt_variables
 from executor.base.interface import Assignment
 from executor.base.masking import MASK
@@ -19,11 +19,10 @@ from executor.base.run_values import RunValues
 from executor.base.secret_refs import BODY_IS_SECRET, expand
 from executor.http.auth.aws import canonical_url
 from executor.http.request import build_call
+from executor.http.urls import parse_url, split_credentials
 from executor.kubernetes.manifest import job_manifest
 
 NOT_RECORDED = "(not recorded)"
-_CREDENTIAL_NAME = re.compile(r"authorization|cookie|token|secret|passw|credential|signature|api.?key", re.IGNORECASE)
-_QUERY_PAIR = re.compile(r"(?<=[?&])([^=&?]*+)=([^&]*+)")
 
 
 def _doc(text: str) -> msgspec.Meta:
@@ -50,15 +49,11 @@ def describe(assignment: Assignment, run: RunValues | None) -> Description:
 
     `run` is as in `secret_refs.expand`.
     """
-    target = expand(assignment.target, lambda _: MASK, run, escapes=False)
-    for field in target.keys() & {"headers", "metadata", "env"}:
-        target[field] = {name: _masked(name, value) for name, value in target[field].items()}
+    written = masked_target(assignment.target, MASK)
+    target = expand(written, lambda _: MASK, run, escapes=False)
+    if written.get("body") != assignment.target.get("body"):
+        target[BODY_IS_SECRET] = True
     return _BY_TYPE.get(target["type"], _nothing)(msgspec.structs.replace(assignment, target=target))
-
-
-def _masked(name: str, value: str) -> str:
-    """Mask a credential that a job has as literal text, because people share a run's page more freely than its job."""
-    return MASK if _CREDENTIAL_NAME.search(name) and value not in (f"Bearer {MASK}", f"Basic {MASK}") else value
 
 
 def _http(assignment: Assignment) -> Description:
@@ -68,8 +63,8 @@ def _http(assignment: Assignment) -> Description:
         call = replace(call, url=canonical_url(call.url, aws["service"]))
     head = call.prepare().encode(assignment, 0).partition(b"\r\n\r\n")[0].decode()
     headers = dict(line.split(": ", 1) for line in head.split("\r\n")[1:])
-    if "Authorization" in headers:  # It may come from the URL.
-        headers["Authorization"] = _masked("Authorization", headers["Authorization"])
+    if split_credentials(parse_url(target["url"]))[1]:
+        headers["Authorization"] = MASK
     headers |= _derived_from_secrets(target)
     url = str(call.url).replace(quote(MASK), MASK)
     added = "Horae-Callback-Url(s), Horae-Completion-Token, traceparent" + (", X-Amz-*" if aws else "")
@@ -78,7 +73,7 @@ def _http(assignment: Assignment) -> Description:
         notes.append("Requests that followed a redirect are not recorded.")
     return Description(
         method=call.method,
-        url=_QUERY_PAIR.sub(lambda pair: f"{pair[1]}={_masked(pair[1], pair[2])}", url),
+        url=url,
         headers=headers,
         body=None if call.body is None else call.body.decode(),
         notes=notes,
@@ -119,13 +114,8 @@ def _process(assignment: Assignment) -> Description:
 
 
 def _kubernetes(assignment: Assignment) -> Description:
-    job, own = job_manifest(assignment, NOT_RECORDED), attempt_variables(assignment)
+    job = job_manifest(assignment, NOT_RECORDED)
     job["metadata"]["namespace"] = assignment.target["namespace"]
-    pod = job["spec"]["template"]["spec"]
-    for container in (*(pod.get("initContainers") or ()), *pod["containers"]):
-        for variable in container["env"][len(own) :]:
-            if "value" in variable:
-                variable["value"] = _masked(str(variable.get("name")), variable["value"])
     note = (
         "HORAE_FENCE_TOKEN was lower if another node took the attempt over, and activeDeadlineSeconds if the run was "
         "close to its run_timeout_s."

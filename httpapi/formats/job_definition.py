@@ -6,19 +6,16 @@ from typing import Any
 
 import msgspec
 
-from executor.base.secret_refs import is_reference
-from executor.http.signing import SECRET_MASK
 from httpapi.formats.decode import unknown_names
-from node.alerts.destinations import masked as masked_destination
 from node.base.clock import rfc3339_or_none
 from node.interface.edits import changed_fields
 from node.interface.errors import FieldError, Invalid
 from node.interface.jobs import has_interval_mode
+from node.interface.placeholders import credentials_of, parts_of, with_placeholders
 from statemachine.model.job_spec import DEFINITION_FIELDS, EDITABLE_FIELDS, Notify
 from statemachine.model.records import (
     Job,
 )
-from statemachine.model.targets import Target
 
 Json = dict[str, Any]
 
@@ -37,16 +34,9 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
     new: Any = MISSING
 
 
-def with_secrets_masked(part: Target | Notify | None) -> Json | None:
-    """Return a target or notification settings with literal signing secrets and Apprise URLs masked."""
-    if part is None:
-        return None
-    shown: Json = msgspec.to_builtins(part)
-    secret = shown.get("signing_secret")
-    if secret is not None and not is_reference(secret):
-        shown["signing_secret"] = SECRET_MASK
-    if isinstance(part, Notify):
-        shown["to"] = [masked_destination(destination) for destination in part.to]
+def with_secrets_masked(notify: Notify | None) -> Json | None:
+    """Return notification settings with placeholders for their credentials."""
+    shown: Json | None = with_placeholders({"notify": msgspec.to_builtins(notify)})["notify"]
     return shown
 
 
@@ -62,8 +52,7 @@ def job_definition(record: Job) -> Json:
         "interval_mode": record.interval_mode if has_mode else None,
         "args": msgspec.json.decode(record.args),
         "source": msgspec.to_builtins(record.source),
-        "target": with_secrets_masked(record.target),
-        "notify": with_secrets_masked(record.notify),
+        **with_placeholders(parts_of(record)),
     }
     return {name: converted[name] if name in converted else getattr(record, name) for name in DEFINITION_FIELDS}
 
@@ -99,12 +88,16 @@ def version_changes(before: Job, job: Job) -> list[Change]:
         if len(found) > FIELD_CHANGES_MAX or any(len(change.path) > PATH_LENGTH_MAX for change in found):
             found = [Change(path=name, old=old[name], new=new[name])]
         changes += found
-        parts = getattr(before, name, None), getattr(job, name, None)
-        for secret in ("signing_secret", "to"):
-            first, second = (getattr(part, secret, None) for part in parts)
-            if first and second and first != second and old[name][secret] == new[name][secret]:
-                changes.append(Change(path=f"{name}.{secret}", old=old[name][secret], new=NEW_SECRET))
-    return changes
+    return changes + list(_hidden_changes(before, job))
+
+
+def _hidden_changes(before: Job, job: Job) -> Iterator[Change]:
+    """Yield the credentials that have another value behind the same placeholder."""
+    earlier = {one.keys: one for one in credentials_of(parts_of(before))}
+    for one in credentials_of(parts_of(job)):
+        old = earlier.get(one.keys)
+        if old is not None and old.shown == one.shown and old.value != one.value:
+            yield Change(path=one.path, old=old.shown, new=NEW_SECRET)
 
 
 def source_changes(before: Job, job: Job) -> list[Change]:
@@ -115,19 +108,21 @@ def source_changes(before: Job, job: Job) -> list[Change]:
 
 def restored(job: Job) -> dict[str, Any]:
     """Return the request that restores a version's definition, with its secrets and its times as they were written."""
-    return merged(job, {"source": None} | {name.removesuffix("_ms"): text for name, text in job.local_times.items()})
+    times = {name.removesuffix("_ms"): text for name, text in job.local_times.items()}
+    return merged(job, {"source": None} | times) | parts_of(job)
 
 
 def merged(job: Job, patch: Any) -> dict[str, Any]:
-    """Return the job's definition with the patch applied. Null resets a field. Raises Invalid for unknown fields."""
+    """Return the job's definition with the patch applied. Null resets a field. Raises Invalid for unknown fields.
+
+    The credentials that it keeps are placeholders, so a patch cannot take them anywhere that a PUT could not.
+    """
     if not isinstance(patch, dict):
         raise Invalid("The body must be a JSON object.", [FieldError(path="", message="must be an object")])
     unknown = unknown_names(patch, EDITABLE_FIELDS, "")
     if unknown:
         raise Invalid(errors=unknown)
-    # Use the stored values, because the rendered ones have their secrets masked.
-    kept = {"target": msgspec.to_builtins(job.target), "notify": msgspec.to_builtins(job.notify)}
-    definition = job_definition(job) | kept
+    definition = job_definition(job)
     if patch.get("run_in") is not None:
         del definition["run_at"]
     target = patch.get("target")

@@ -1,20 +1,49 @@
 """Warnings about a job that is valid, but probably not what its author meant. The CLI uses this module too."""
 
-from collections.abc import Sequence
+import re
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
 
+from executor.base.secret_refs import is_secret_name
+from executor.base.text import url_head
 from node.base.day_fields import day_field_warnings
+from node.interface.placeholders import Credential, credentials_of
 
 SECRET_IN_ARGS = (
     "args contains ${secret:...}, which is sent as literal text. "
     "To send a secret, refer to it in the target, such as in a header, the body or a variable."
 )
+NOT_ENCRYPTED = "looks like a credential. It is stored unencrypted, and is not shown again."
+CREDENTIALS_NAMED_MAX = 10
 
 
-def job_warnings(args: Any, schedule: str | Sequence[str] | None) -> list[str]:
-    """Return the warnings about a job. `args` is a JSON value, or its encoded bytes."""
+def job_warnings(args: Any, schedule: str | Sequence[str] | None, parts: Mapping[str, Any]) -> list[str]:
+    """Return the warnings about a job. `args` is a JSON value or its encoding. `parts` has `target` and `notify`."""
     encoded = args if isinstance(args, bytes) else msgspec.json.encode(args)
     warnings = [SECRET_IN_ARGS] if b"${secret:" in encoded else []
+    warnings += map(credential_warning, credentials_of(parts)[:CREDENTIALS_NAMED_MAX])
     return [*warnings, *day_field_warnings(schedule)] if schedule else warnings
+
+
+def credential_warning(credential: Credential) -> str:
+    """Return the offer to store a credential as a secret, in a way that its field accepts."""
+    field, name = credential.keys[1], _secret_name(credential)
+    reference = f"${{secret:{name}}}"
+    if field in ("job_template", "oauth2"):
+        instead = "a Kubernetes Secret" if field == "job_template" else "oauth2.client_secret"
+        return f"{credential.path} {NOT_ENCRYPTED} Use {instead} instead."
+    use = f"write {reference} in its place"
+    if field in ("argv", "command", "entrypoint"):
+        use = f"pass {reference} in a variable of target.env"
+    elif credential.keys == ("target", "url") and "@" in url_head(credential.value):
+        use = f"send the header `Authorization: Basic {reference}`, with USER:PASSWORD in base64 as the secret"
+    elif credential.keys == ("notify", "url"):
+        use = f"write {reference} in place of the token in its path"
+    return f"{credential.path} {NOT_ENCRYPTED} To encrypt it, run `horae secret set {name}` and {use}."
+
+
+def _secret_name(credential: Credential) -> str:
+    name = re.sub(r"[^a-z0-9]+", "-", credential.name.lower()).strip("-")
+    return name if is_secret_name(name) else "NAME"

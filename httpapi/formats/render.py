@@ -16,6 +16,7 @@ from node.interface.dead_runs import DeadGroups
 from node.interface.edits import Step
 from node.interface.explanations import Explanation, Verdict
 from node.interface.jobs import JobChanged, JobCreated, JobDeleted, JobValidated, JobView, Preview, Upcoming, job_state
+from node.interface.placeholders import parts_of
 from node.interface.runs import Heartbeat, RunCancelled
 from node.policy.resources import days_of
 from node.service.backfills import BackfillPlan, BackfillView
@@ -196,7 +197,7 @@ def effects(result: JobChanged | JobCreated | JobDeleted) -> Json:
 def warnings(job: Job | JobRequest) -> Json:
     """Return the warnings about a job that was saved, if there are any."""
     schedule = job.schedule if isinstance(job, JobRequest) else job.expressions
-    return {"warnings": found} if (found := job_warnings(job.args, schedule)) else {}
+    return {"warnings": found} if (found := job_warnings(job.args, schedule, parts_of(job))) else {}
 
 
 def run_cancelled(cancelled: RunCancelled, job_name: str | None) -> Json:

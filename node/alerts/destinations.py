@@ -8,7 +8,7 @@ To allow another service, first read its Apprise plugin for parameters that name
 
 import hashlib
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import Literal, NamedTuple
 from urllib.parse import unquote
 
@@ -87,21 +87,24 @@ def is_masked(destination: str) -> bool:
 
 
 def masked(destination: str) -> str:
-    """Return a destination for display. A URL is a credential, so it becomes its scheme and a short fingerprint.
-
-    The fingerprint identifies the URL when the mask is written back. It leaves out passwords, which could be guessed.
-    """
-    scheme, separator, rest = destination.partition("://")
+    """Return a destination for display. A URL is a credential, so it becomes its scheme and its fingerprint."""
+    scheme, separator, _ = destination.partition("://")
     if not separator or is_masked(destination):
         return destination
-    public = _PASSWORD.sub(r"\1", _PASSWORD_PARAMETER.sub("", rest))
-    return f"{scheme}://********{hashlib.sha256(public.encode()).hexdigest()[:8]}"
+    return f"{scheme}://********{fingerprint(destination)}"
 
 
-def unmasked(destinations: Iterable[str], stored: Sequence[str]) -> tuple[str, ...]:
-    """Replace each mask with the stored URL that it stands for, if there is one."""
-    urls = {masked(destination): destination for destination in stored}
-    return tuple(urls.get(destination, destination) for destination in destinations)
+def fingerprint(url: str) -> str:
+    """Return a short text that tells URLs apart. It leaves out passwords, which could be guessed from it."""
+    return hashlib.sha256(_without_passwords(url).encode()).hexdigest()[:8]
+
+
+def has_password(url: str) -> bool:
+    return _without_passwords(url) != url.partition("://")[2]
+
+
+def _without_passwords(url: str) -> str:
+    return _PASSWORD.sub(r"\1", _PASSWORD_PARAMETER.sub("", url.partition("://")[2]))
 
 
 def service_of(destination: str) -> Service:

@@ -88,7 +88,7 @@ class LabelListResponse(ResponseBody, frozen=True, kw_only=True):
 class DeliveryResultResponse(ResponseBody, frozen=True, kw_only=True):
     """The result of a test notification."""
 
-    destination: Annotated[str, doc("Webhook URL or entry of `notify.to`. Apprise URLs are masked.")]
+    destination: Annotated[str, doc("Webhook URL or entry of `notify.to`. URLs are masked.")]
     error: Annotated[str | None, doc("Reason for the failure, or null if the message was delivered.")]
 
 

@@ -12,7 +12,6 @@ import msgspec
 
 from executor.base.run_values import names_in, texts_with_run_values
 from executor.base.secret_refs import is_reference
-from executor.http.signing import SECRET_MASK
 from executor.registry import check_target
 from node.alerts.destinations import is_masked, masked, service_of
 from node.base.clock import rfc3339
@@ -42,7 +41,7 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
 )
 from statemachine.model.records import Job, TimeField
-from statemachine.model.targets import HTTP_NO_RETRY_DEFAULT, HttpTarget, Target, TaskTarget
+from statemachine.model.targets import HTTP_NO_RETRY_DEFAULT, HttpTarget, TaskTarget
 
 PRIORITIES = {"low": 2, "normal": 5, "high": 8}
 DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
@@ -78,10 +77,6 @@ def admit(
 
     The job's timeline starts now. For an update, edits.py adds the earlier part.
     """
-    if before is not None:
-        target = with_stored_secret(request.target, before.target)
-        notify = with_stored_secret(request.notify, before.notify)
-        request = msgspec.structs.replace(request, target=target, notify=notify)
     over_limit = limit_errors(request)
     errors = _name_errors(request, dict(over_limit) if over_limit else ())
     target, run_texts = msgspec.to_builtins(request.target), texts_with_run_values(request.target)
@@ -144,14 +139,6 @@ def with_no_retry_default(job: Job, before: Job | None) -> Job:
     if before is not None and isinstance(before.target, HttpTarget) and before.target.no_retry_codes is None:
         return job
     return msgspec.structs.replace(job, target=msgspec.structs.replace(target, no_retry_codes=HTTP_NO_RETRY_DEFAULT))
-
-
-def with_stored_secret[Signed: Target | Notify | None](part: Signed, stored: Target | Notify | None) -> Signed:
-    """Replace a masked signing secret with the stored one, so that what was read can be written back."""
-    secret = getattr(stored, "signing_secret", None)
-    if secret is None or getattr(part, "signing_secret", None) != SECRET_MASK:
-        return part
-    return msgspec.structs.replace(part, signing_secret=secret)  # type: ignore[type-var]
 
 
 def local_times_of(request: JobRequest, job: Job, before: Job | None) -> dict[TimeField, str]:

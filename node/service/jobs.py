@@ -47,6 +47,7 @@ from node.interface.jobs import (
     Upcoming,
 )
 from node.interface.paging import Consistency, Page, PageOptions, Read
+from node.interface.placeholders import with_stored_credentials
 from node.interface.responses import LabelListResponse
 from node.interface.timeouts import SHORT_TIMEOUT_S
 from node.policy import previews
@@ -71,7 +72,7 @@ from node.service.core.idempotency import request_digest
 from node.service.core.paging import encode_cursor, in_turns, take_page
 from node.service.core.proposer import expect_ok, in_slices, read_after_commit
 from node.service.core.reads import find_job, live_job, stored_job
-from node.service.notifications import failures_of, with_destinations
+from node.service.notifications import check_destinations, failures_of
 from node.service.search.history import RunHistory
 from node.service.search.job_listing import find_jobs, labels_in_use, listing_of
 from node.service.search.upcoming import UPCOMING, key_of, place_of, upcoming
@@ -277,12 +278,12 @@ class Jobs(BaseService):
         return self._create_groups.add(create)
 
     def _admit(self, request: JobRequest, job_id: str, now_ms: int, replaced: Job | None = None) -> Job:
+        request = with_stored_credentials(request, replaced)
         job = admit(
             request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local, before=replaced
         )
         if job.notify is not None:
-            stored = None if replaced is None else replaced.notify
-            job = replace(job, notify=with_destinations(self._deps, job.notify, stored))
+            check_destinations(self._deps, job.notify, None if replaced is None else replaced.notify)
         if local_times := local_times_of(request, job, replaced):
             job = replace(job, local_times=local_times)
         return with_no_retry_default(job, replaced)

@@ -8,11 +8,12 @@ from msgspec.structs import replace
 
 from executor.base.pacing import CURRENT_TEAM
 from executor.base.text import one_line
-from node.alerts.destinations import is_masked, masked, unmasked
+from node.alerts.destinations import is_masked, masked
 from node.alerts.message import Message
 from node.base.clock import rfc3339
 from node.base.names import identifier_error
 from node.interface.errors import Conflict, FieldError, Invalid
+from node.interface.placeholders import masked_webhook
 from node.interface.responses import DeliveryResultResponse
 from node.interface.shared_limit import SharedLimit
 from node.leader.delivery import Delivery
@@ -90,22 +91,16 @@ class Notifications(BaseService):
             return await asyncio.gather(*map(send, notify.destinations))
 
 
-def with_destinations(deps: Dependencies, notify: Notify | None, stored: Notify | None) -> Notify | None:
-    """Replace the masks in `notify.to` with the stored URLs. Raise Invalid if a new destination cannot be used."""
-    if notify is None or not notify.to:
-        return notify
+def check_destinations(deps: Dependencies, notify: Notify | None, stored: Notify | None) -> None:
+    """Raise Invalid if this node cannot send to a new entry of `notify.to`."""
     known = () if stored is None else stored.to
-    to, errors = unmasked(notify.to, known), []
-    for number, destination in enumerate(to):
-        if is_masked(destination):
-            reason: str | None = "is a masked placeholder that matches no stored URL; provide the actual URL"
-        else:
-            reason = None if destination in known else deps.alerts.unavailable(destination)
-        if reason is not None:
-            errors.append(FieldError(path=f"notify.to[{number}]", message=reason))
+    errors = [
+        FieldError(path=f"notify.to[{number}]", message=reason)
+        for number, destination in enumerate(() if notify is None else notify.to)
+        if destination not in known and (reason := deps.alerts.unavailable(destination)) is not None
+    ]
     if errors:
         raise Invalid(errors=errors)
-    return replace(notify, to=to)
 
 
 def failures_of(view: ReadView, job: Job) -> Sequence[NotificationFailure]:
@@ -127,4 +122,4 @@ def _notify_of(view: ReadView, job: Job) -> Notify | None:
 
 
 def _shown(notify: Notify, destination: str) -> str:
-    return masked(destination) if destination in notify.to else destination
+    return masked(destination) if destination in notify.to else masked_webhook(destination)

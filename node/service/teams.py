@@ -10,13 +10,13 @@ import msgspec
 from node.interface.access import CALLER
 from node.interface.errors import Conflict, Invalid, NotFound
 from node.interface.paging import Consistency, Page, PageOptions, Read
+from node.interface.placeholders import with_stored_credentials
 from node.policy.resources import TeamRequest, misspelled_team, resembled_team, team_errors
-from node.policy.validation import with_stored_secret
 from node.service.core.base import BaseService
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.core.reads import Reads
-from node.service.notifications import with_destinations
-from statemachine.model.job_spec import DEFAULT_TEAM, Notify
+from node.service.notifications import check_destinations
+from statemachine.model.job_spec import DEFAULT_TEAM
 from statemachine.model.limits import TEAMS_MAX
 from statemachine.model.records import (
     Team,
@@ -58,11 +58,11 @@ class Teams(BaseService):
 
     async def put(self, team: str, request: TeamRequest, *, expected_version: int | None = None) -> TeamView:
         """Replace a team's settings."""
-        stored = await self._stored_notify(team) if request.notify is not None else None
-        request = msgspec.structs.replace(request, notify=with_stored_secret(request.notify, stored))
+        stored = await self._stored(team) if request.notify is not None else None
+        request = with_stored_credentials(request, stored)
         if errors := team_errors(team, request, allow_link_local=self._deps.allow_link_local):
             raise Invalid(errors=errors)
-        request = msgspec.structs.replace(request, notify=with_destinations(self._deps, request.notify, stored))
+        check_destinations(self._deps, request.notify, None if stored is None else stored.notify)
         record = Team(team=team, **msgspec.structs.asdict(request))
         command = PutTeam(now_ms=self._clock.wall_ms(), team=record, expected_version=expected_version)
         reply = await self._proposer.propose(command)
@@ -79,9 +79,9 @@ class Teams(BaseService):
             raise NotFound(f"Team {team} has no saved settings to delete.")
         expect_ok(reply)
 
-    async def _stored_notify(self, team: str) -> Notify | None:
+    async def _stored(self, team: str) -> Team | None:
         with await self._reads.open() as (view, _):
-            return _team_view(view, team).team.notify
+            return view.team(team)
 
 
 class TeamNames:
