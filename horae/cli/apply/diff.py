@@ -8,6 +8,7 @@ from typing import Any
 import click
 import msgspec
 
+from executor.base.credentials import with_texts
 from executor.http.signing import SECRET_MASK
 from horae.cli.support.output import CELL_LENGTH_MAX, Json, cell, sanitize
 from httpapi.formats.decode import build, with_durations
@@ -17,6 +18,7 @@ from node.base.names import reason_error
 from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule, ScheduleSpec
 from node.interface.errors import FieldError, Invalid
+from node.interface.placeholders import PLACEHOLDER, Credential, credentials_of
 from node.interface.timeouts import default_timeout_s
 from node.policy.timeline import spec_of
 from node.policy.validation import admit
@@ -49,8 +51,7 @@ SERVER_FIELDS = frozenset(
 PROGRESS_FIELDS = ("runs_used", "finished")
 """Fields that describe the work that a job has done. They apply only to a new job."""
 STATES = ("active", "paused")
-SECRET_FIELDS = ("target", "notify")
-"""Job fields that can contain a signing_secret."""
+STAND_IN = "x" * len(PLACEHOLDER)
 PLACEHOLDER_ID = "0" * 26
 """Job ID for validating manifests, which have none. Its value does not affect the diff."""
 
@@ -67,21 +68,21 @@ class DesiredJob:
     paused_until: str | None
     renamed_from: str | None
     masked: tuple[str, ...]
-    """Fields whose signing_secret is masked in the manifest, meaning that the existing secret is kept."""
+    """The paths of the fields that hold placeholders, for which the server keeps the stored values."""
 
     @property
     def key(self) -> tuple[str, str]:
         return self.definition["team"], self.definition["name"]
 
     @property
-    def new_secrets(self) -> list[str]:
-        """Return the fields for which the manifest gives a literal signing_secret."""
-        return [part for part in SECRET_FIELDS if has_masked_secret(self.definition[part]) and part not in self.masked]
+    def new_secrets(self) -> list[Credential]:
+        """Return the credentials that the manifest gives as literal text. `definition` has their placeholders."""
+        return [one for one in credentials_of(self.request) if not one.is_placeholder]
 
     @property
     def has_secret(self) -> bool:
-        """Return True if the job has a signing secret or Apprise URL. They are masked, so a diff can miss a change."""
-        return has_secret(self.definition)
+        """Return True if the manifest has a literal credential whose change a diff cannot see."""
+        return any(one.can_change_unseen for one in self.new_secrets)
 
 
 def job_key(body: Any, team: str | None) -> tuple[str, str] | None:
@@ -115,7 +116,7 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
         state = "paused" if body.get("paused_at") else None
     if team is not None:
         request.setdefault("team", team)
-    masked = [part for part in SECRET_FIELDS if has_masked_secret(request.get(part))]
+    masked = [one for one in credentials_of(request) if one.is_placeholder]
     errors = _manifest_errors(state, pause_reason=reason, paused_until=until, renamed_from=renamed_from)
     if request.get("run_in") is not None and not now_ms:
         message = "would move the job at every apply; set run_at, or use `horae job create --run-in`"
@@ -130,9 +131,7 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
         raise Invalid(errors=errors)
     if until is not None:
         state, until = _timed_pause(state, until, job.tz)
-    definition = job_definition(job)
-    for part in masked:
-        definition[part]["signing_secret"] = SECRET_MASK
+    definition = with_texts(job_definition(job), {one.keys: one.shown for one in masked})
     return DesiredJob(
         request=request,
         definition=definition,
@@ -141,7 +140,7 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
         pause_reason=reason,
         paused_until=until,
         renamed_from=renamed_from,
-        masked=tuple(masked),
+        masked=tuple(one.path for one in masked),
     )
 
 
@@ -159,22 +158,18 @@ def _timed_pause(state: str | None, until: str, tz: str) -> tuple[str | None, st
 
 
 def has_secret(definition: Json) -> bool:
-    """Return True if a job or team, as the API shows it, has a masked signing secret or Apprise URL."""
-    has_url = any("://" in destination for destination in (definition.get("notify") or {}).get("to", ()))
-    return has_url or any(has_masked_secret(definition.get(part)) for part in SECRET_FIELDS)
-
-
-def has_masked_secret(part: Any) -> bool:
-    """Return True if the signing secret of a target or of notification settings is the placeholder."""
-    return isinstance(part, dict) and part.get("signing_secret") == SECRET_MASK
+    """Return True if a job or team has a credential, or the placeholder of one."""
+    return bool(credentials_of(definition))
 
 
 def without_masks(request: Json) -> dict[str, Any]:
-    """Return a request without the signing secrets that are placeholders."""
-    masked = [part for part in SECRET_FIELDS if has_masked_secret(request.get(part))]
-    return {**request} | {
-        part: {name: value for name, value in request[part].items() if name != "signing_secret"} for part in masked
+    """Return a request with valid text for its placeholders, so that it can be checked without the stored values."""
+    stand_ins = {
+        one.keys: STAND_IN * 2 if one.value == SECRET_MASK else one.value.replace(PLACEHOLDER, STAND_IN)
+        for one in credentials_of(request)
+        if one.is_placeholder and one.keys[1] != "to"  # Validation accepts those of notify.to as they are.
     }
+    return dict(with_texts(request, stand_ins))
 
 
 def _manifest_errors(state: Any, **texts: Any) -> list[FieldError]:
@@ -261,7 +256,7 @@ def merge_patch(old: Json, new: Json) -> dict[str, Any]:
 def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
     """Return a patch that updates the job but keeps its secret. Raises Invalid if a patch cannot express it."""
     old = {name: current[name] for name in desired.definition if name in current}
-    new = _as_stored(desired, current)
+    new = with_texts(_as_stored(desired, current), {one.keys: one.value for one in desired.new_secrets})
     patch = merge_patch(old, new)
     if desired.definition["target"]["type"] != current["target"]["type"]:
         patch["target"] = new["target"]  # The server keeps no field of the old type.
@@ -269,10 +264,6 @@ def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
         patch["interval_mode"] = desired.request.get("interval_mode")  # With null, the server chooses.
     if (delay_s := desired.request.get("run_in")) is not None:
         patch |= {"run_at": None, "run_in": delay_s}
-    for part in desired.new_secrets:
-        patch[part] = patch.get(part, {}) | {"signing_secret": desired.request[part]["signing_secret"]}
-    if to := (desired.request.get("notify") or {}).get("to"):
-        patch["notify"] = patch.get("notify", {}) | {"to": to}  # The definition has only their masks.
     if "args" in patch and _has_null(desired.definition["args"]):
         message = "cannot contain null while signing_secret is a masked placeholder; provide the actual secret"
         raise Invalid(errors=[FieldError(path="args", message=message)])

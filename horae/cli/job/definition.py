@@ -249,9 +249,9 @@ def export(server: str, output: str, selection: Selection) -> None:
     """Print jobs as manifests for `horae job apply`.
 
     Defaults and statistics are omitted. `state: paused`, `runs_used` and `finished` keep a new cluster from running
-    what is paused or done. Literal signing secrets and notification URLs cannot be read back, so they appear as
-    placeholders. Applying a placeholder keeps the job's stored value, but cannot create a job. References such as
-    ${secret:NAME} are exported as they are.
+    what is paused or done. Literal credentials cannot be read back, so they appear as placeholders. Applying a
+    placeholder keeps the job's stored value, but cannot create a job. References such as ${secret:NAME} are exported
+    as they are.
 
     \b
     Examples:
@@ -277,7 +277,7 @@ def export(server: str, output: str, selection: Selection) -> None:
     if masked:
         click.echo(
             "Warning: these credentials were exported as placeholders. Applying them keeps the stored values. To "
-            "create the jobs elsewhere, replace them with the values or with ${secret:NAME}.",
+            "create the jobs elsewhere, store each with `horae secret set NAME`, and write ${secret:NAME} instead.",
             err=True,
         )
     for manifest, paths in masked:

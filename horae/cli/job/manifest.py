@@ -6,8 +6,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from executor.http.signing import SECRET_MASK
-from horae.cli.apply.diff import SECRET_FIELDS, diff_job, format_diff, has_masked_secret, read_desired
+from horae.cli.apply.diff import diff_job, format_diff, read_desired
 from horae.cli.apply.file_set import is_from_files, is_original
 from horae.cli.apply.writes import DryRun, update_job
 from horae.cli.job.state import warn_not_effective
@@ -16,8 +15,8 @@ from horae.cli.support.job_options import job_flags
 from horae.cli.support.output import Json, format_next_run, sanitize, show
 from horae_sdk import AsyncClient
 from httpapi.formats.job_definition import MISSING, Change, changes_as_json, is_same
-from node.alerts.destinations import is_masked
 from node.base.clock import SystemClock
+from node.interface.placeholders import credentials_of
 from node.interface.timeouts import default_timeout_s
 from node.policy.validation import DEFAULT_RETRIES, TZ_WITHOUT_WALL_TIMES
 from statemachine.model.job_spec import DEFINITION_FIELDS
@@ -62,8 +61,7 @@ def _dependent_defaults(job: Json) -> Json:
 
 def masked_paths(manifest: Json) -> list[str]:
     """Return the paths of the credentials that the manifest shows only as placeholders."""
-    paths = [f"{part}.signing_secret" for part in SECRET_FIELDS if has_masked_secret(manifest.get(part))]
-    return paths + ["notify.to"] * any(map(is_masked, manifest.get("notify", {}).get("to", ())))
+    return [one.path for one in credentials_of(manifest)]
 
 
 def merge(base: Any, ours: Any, theirs: Any, conflicts: list[Change], path: str = "") -> Any:
@@ -102,10 +100,11 @@ async def change_job(client: AsyncClient, current: Json, manifest: Any, *, is_dr
     # The manifest was made from the job, so a missing timeout means the default, and never the stored value.
     desired.request["timeout_s"] = desired.definition["timeout_s"]
     changes = diff_job(desired, current)
+    shown = {one.keys: one.shown for one in credentials_of(current)}
     changes += [
-        Change(path=f"{part}.signing_secret", old=SECRET_MASK, new="(new secret)")
-        for part in desired.new_secrets
-        if (current[part] or {}).get("signing_secret") == SECRET_MASK
+        Change(path=one.path, old=one.shown, new="(new secret)")
+        for one in desired.new_secrets
+        if one.can_change_unseen and shown.get(one.keys) == one.shown
     ]
     if is_dry_run:
         return Outcome(await update_job(client, desired, current, DryRun()), changes, is_dry_run)
