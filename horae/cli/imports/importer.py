@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from executor.base.credentials import without_credentials
 from executor.base.run_values import escape_run_values
 from horae.cli.apply.diff import PLACEHOLDER_ID, read_desired
 from horae.cli.imports.entry import DEFAULT_CLUSTER, Imported, Outcome, Scope
@@ -24,11 +25,13 @@ from horae.cli.support.manifests import (
     read_manifests,
 )
 from horae.cli.support.output import sanitize
+from httpapi.formats.job_warnings import credential_warning
 from node.base.clock import SystemClock
 from node.base.wording import plural
 from node.cron.schedule import compile_schedule, instant_text, pin_tzdata
 from node.cron.zones import LAST_S
 from node.interface.errors import Invalid
+from node.interface.placeholders import PLACEHOLDER
 
 TICKS_SHOWN = 2
 
@@ -110,6 +113,7 @@ def _validate(imported: Sequence[Imported], scope: Scope, now_ms: int) -> list[O
     first: dict[tuple[str, str, str], Imported] = {}
     for entry in imported:
         body = entry.body or {}
+        entry.text = without_credentials(entry.text, PLACEHOLDER)
         if "target" in body:  # In another scheduler, such text is literal or shell syntax.
             body["target"] = escape_run_values(body["target"])
         team = str(body.get("team", scope.team))
@@ -131,6 +135,7 @@ def _describe(entry: Imported, now_ms: int) -> None:
     assert entry.body is not None
     # An existing job may have times in the past. Those of a new job are checked when it is created.
     desired = read_desired(manifest_of(entry, entry.body.get("name")), team=None, now_ms=0)
+    entry.notes += map(credential_warning, desired.new_secrets)
     schedule = compile_schedule(desired.schedule, PLACEHOLDER_ID)
     entry.description = schedule.describe()
     entry.ticks = [instant_text(tick_ms) for tick_ms in schedule.between(now_ms, LAST_S * 1000, TICKS_SHOWN)]

@@ -58,9 +58,12 @@ def merge(desired: DesiredJob, job: Json, *, on_conflict: str) -> Merge:
         paths = [("target",), *(path for path in paths if path[0] != "target")]
     old = {name: job[name] for name in MERGED_FIELDS if name in job}
     new, result = copy.deepcopy(old), Merge()
+    hidden = [one.keys for one in desired.new_secrets if one.can_change_unseen]
     for path in paths:
         name = ".".join(path)
         before, mine, incoming = (_below(digests, name) for digests in (base, edited, imported))
+        if mine == incoming and any(keys[: len(path)] == path for keys in hidden):
+            _put(new, path, _at(desired.request, path), given=MISSING)  # Only the server can compare a credential.
         if mine == incoming or (name == STATE and mine and incoming):
             continue
         if name == STATE and incoming:  # Suspending the original is the last step of a migration.

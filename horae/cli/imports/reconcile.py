@@ -26,6 +26,7 @@ from horae.cli.support.api import for_each
 from horae.cli.support.effects import effects_of
 from horae.cli.support.output import Json
 from horae_sdk import AsyncClient, NoQuorum, Refused
+from httpapi.formats.job_definition import NEW_SECRET, Change
 from node.interface.errors import Invalid
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import NAME_LENGTH_MAX
@@ -198,8 +199,6 @@ class Reconciler:
         if not may_update and source["digests"] != job["source"]["digests"]:
             item.result, item.errors = "refused", [f"differs from job {item.name}; {entry.update_error}"]
             return
-        if desired.has_secret:
-            entry.notes.append("a literal secret cannot be compared with the stored one, and was not updated")
         merged = merge(desired, job, on_conflict=self.options.on_conflict)
         item.kept, item.conflicts = merged.kept, merged.conflicts
         if merged.conflicts:
@@ -212,8 +211,17 @@ class Reconciler:
             steps.append(step("patch_job", job, merged.patch | {"source": source | {"digests": digests}}))
         if merged.resumes:
             steps.append(step("resume_job", job))
-        job = await write(self.client, desired, job, steps, self._dry_run)
-        item.job, item.changes, item.result = job, merged.changes, "updated" if merged.changes else "unchanged"
+        item.job = await write(self.client, desired, job, steps, self._dry_run)
+        item.changes = merged.changes
+        if desired.has_secret and self.options.dry_run:
+            entry.notes.append("a dry run cannot compare a credential with the stored one, which an import replaces")
+        elif desired.has_secret and item.job["version"] != job["version"]:
+            item.changes = [*merged.changes, *await self._changed_credentials(job, item.job)]
+        item.result = "updated" if item.changes else "unchanged"
+
+    async def _changed_credentials(self, before: Json, job: Json) -> list[Change]:
+        found = await self.client.diff_job(job["job_id"], from_version=before["version"], to_version=job["version"])
+        return [Change(**change) for change in found["changes"] if change.get("new") == NEW_SECRET]
 
 
 def _is_of_other_machine(job: Json, scope: Scope) -> bool:

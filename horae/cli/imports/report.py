@@ -16,6 +16,7 @@ from horae.cli.support.effects import effects_of, format_effects
 from horae.cli.support.manifests import dump_yaml
 from horae.cli.support.output import Json, cell, sanitize, show, table, wants_table
 from httpapi.formats.job_definition import changes_as_json
+from node.interface.placeholders import with_placeholders
 
 COMMAND_LENGTH_MAX = 48
 """Maximum characters of a command in the preview table."""
@@ -92,7 +93,8 @@ def _row(item: Outcome, entry: Imported) -> Sequence[Any]:
     assert entry.body is not None
     first, second = [*entry.ticks, None, None][:2]
     schedule = entry.body.get("schedule") or entry.body.get("run_at")
-    return entry.line, item.name, schedule, entry.description, first, second, _command_text(entry.body["target"])
+    command = _command_text(with_placeholders(entry.body)["target"])
+    return entry.line, item.name, schedule, entry.description, first, second, command
 
 
 def _command_text(target: Json) -> str:
@@ -132,7 +134,7 @@ def _as_json(item: Outcome) -> Json:
         "file": entry.file,
         "line": entry.line,
         "source": entry.text,
-        "job": entry.body and entry.body | {"name": item.name},
+        "job": entry.body and with_placeholders(entry.body) | {"name": item.name},
         "description": entry.description,
         "next": list(entry.ticks),
         "notes": entry.notes,

@@ -27,5 +27,5 @@ def show_warnings(job: Json, name: object) -> None:
     """Print the warnings about a job's definition."""
     from httpapi.formats.job_warnings import job_warnings
 
-    for warning in job_warnings(job.get("args"), job.get("schedule")):
+    for warning in job_warnings(job.get("args"), job.get("schedule"), job):
         click.echo(sanitize(f"warning: {name}: {warning}"), err=True)
