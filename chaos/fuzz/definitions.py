@@ -59,6 +59,7 @@ def _notify(draw: Draw) -> Json:
     options = draw.some(
         to=[f"ops{draw.randrange(100)}@example.test"], threshold=2, signing_secret=draw.pick(SIGNING_KEY, SECRET)
     )
+    options |= {"include_output": True} if "failed" in events else {}
     return {"url": url, "on": events, "late_s": draw.pick(0, 2), "silence_s": draw.pick(0, 5)} | overdue | options
 
 

@@ -19,6 +19,7 @@ from node.base.clock import rfc3339
 from node.base.context import NodeContext, NodePart
 from node.base.encryption import SecretCipher
 from node.interface.responses import MissedTicksResponse
+from node.leader.excerpts import includes_output, without_excerpts
 from node.leader.log_tails import LogTails
 from node.policy.make_up import report_missed
 from node.runner.target_secrets import SecretMissing, TargetSecrets
@@ -253,6 +254,7 @@ class Delivery(NodePart):
 
     async def send(self, notification: Notification) -> str | None:
         """Send a notification from the outbox."""
+        notification = without_excerpts(notification)
         team, job = notification.team, self._job(notification.job_id)
         if notification.to is None:
             body = body_of(notification, job, self._config.public_url, self._missed(notification))
@@ -272,6 +274,7 @@ class Delivery(NodePart):
 
     async def send_digest(self, notifications: Sequence[Notification]) -> str | None:
         """Send notifications from the outbox that have the same team and destination in one message."""
+        notifications = [without_excerpts(item) for item in notifications]
         first = notifications[0]
         if first.to is None:
             body = digest_body_of(notifications, self._job, self._config.public_url, self._missed)
@@ -331,7 +334,7 @@ class Delivery(NodePart):
 
     async def _log_of(self, notification: Notification, *, is_whole: bool) -> str | None:
         """Return the end of the attempt's log, or None if it has one that cannot be read."""
-        if notification.node is None or notification.log_bytes == 0:
+        if not includes_output(notification) or notification.node is None or notification.log_bytes == 0:
             return ""
         tail = await self._tails.read(notification.run_id, notification.attempt, notification.log_bytes)
         if not tail.output:

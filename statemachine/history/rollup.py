@@ -246,6 +246,7 @@ def _notification(job: Job, notify: Notify, event: NotifyEvent, stats: JobStats,
         failures=stats.consecutive_failures,
         late_ms=entry.late_ms if event == "late" else None,
         signing_secret=notify.signing_secret,
+        include_output=notify.include_output or "output" in notify.on,
     )
 
 

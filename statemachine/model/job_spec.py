@@ -118,6 +118,15 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
         ),
         OMIT_DEFAULT,
     ] = None
+    include_output: Annotated[
+        bool,
+        doc(
+            "Quote the end of the log and the target's own error text, which can contain passwords or personal data. "
+            "The event `output` implies this.",
+            "Include output",
+        ),
+        OMIT_DEFAULT,
+    ] = False
     signing_secret: SigningSecret = None
 
     @property

@@ -1232,6 +1232,8 @@ class Notification(Record, frozen=True, kw_only=True):
     may_digest: Annotated[bool, OMIT_DEFAULT] = False
     """True if it may be delayed, and sent in one message with others for the same team and destination."""
     missed: Annotated[MissedTicks | None, OMIT_DEFAULT] = None
+    include_output: Annotated[bool, OMIT_DEFAULT] = False
+    """True if the message may quote the log, and the target's words in `reason` and `detail`."""
 
     @property
     def destination(self) -> str:
