@@ -569,6 +569,6 @@ def _works_by_name(job: JobModel, verb: str, body: Any) -> bool:
 
 def _resource(path: str, body: Any) -> str:
     """Return the path under which the model records a write."""
-    if found := re.fullmatch(r"/v1/secrets/(\w+)(?:\?team=(\w+))?", path):
+    if found := re.fullmatch(r"/v1/secrets/(\w+)(?:\?(?:team=(\w+))?&?(?:force=true)?)?", path):
         return f"/v1/secrets/{found[2] or (body or {}).get('team', 'default')}/{found[1]}"
     return path

@@ -396,7 +396,7 @@ class _Generator:
     def secret(self) -> Action:
         team = self.draw.choice(TEAMS)
         if self.draw.random() < 0.3:
-            return "DELETE", f"/v1/secrets/key?team={team}", None
+            return "DELETE", f"/v1/secrets/key?team={team}&force=true", None
         return self.put_secret("key", team)
 
     def put_secret(self, name: str, team: str) -> Action:

@@ -108,6 +108,11 @@ def expand(
     return expanded | {BODY_IS_SECRET: True} if _is_body_secret(target) else expanded
 
 
+def secret_names(target: Mapping[str, Any]) -> set[str]:
+    """Return the names of the secrets that `expand` would read."""
+    return {name for _, text in _texts(target) for name in _split(text)[1]}
+
+
 def needs_expansion(target: Mapping[str, Any]) -> bool:
     """Return True if the target contains a reference or an escaped reference."""
     may_refer = any("${" in text for _, text in _texts(target))  # much cheaper than expanding

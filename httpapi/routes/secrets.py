@@ -30,6 +30,7 @@ route = Routes(tag="secrets")
 
 TEAM = replace(parameters.TEAM, description="The team that owns the secret. Defaults to the token's team or `default`.")
 Owner = Annotated[str | None, TEAM]
+FORCE = parameters.boolean("force", "Delete the secret even if it is in use. Later attempts that refer to it fail.")
 
 
 @route.read("/v1/secrets", Response("A page of secrets.", SecretPageResponse), role="viewer", scope=scopes.in_handler)
@@ -82,11 +83,14 @@ async def put(api: Scheduler, secret: str, body: SecretRequest, version: IfMatch
     role="editor",
     scope=scopes.in_handler,
     responses={204: Response("The secret was deleted.")},
+    errors=(409,),
 )
-async def delete(api: Scheduler, secret: str, team: Owner, version: IfMatch) -> web.Response:
+async def delete(
+    api: Scheduler, secret: str, team: Owner, version: IfMatch, force: Annotated[bool | None, FORCE]
+) -> web.Response:
     """Delete a secret.
 
-    Later attempts that refer to the secret fail.
+    If jobs or the team's notifications refer to the secret, the response is 409 and names them.
     """
-    await api.secrets.delete(secret, team=scopes.one_team(team), expected_version=version)
+    await api.secrets.delete(secret, team=scopes.one_team(team), expected_version=version, force=bool(force))
     return web.Response(status=204)

@@ -9,7 +9,7 @@ from dataclasses import replace
 import msgspec
 
 from executor.base.sandbox import SANDBOX_MARKER
-from executor.base.secret_refs import expand
+from executor.base.secret_refs import secret_names
 from executor.base.watchdog import STALLED_DETAIL
 from executor.http.redirects import STATUSES as REDIRECT_STATUSES
 from node.base.clock import instant
@@ -206,15 +206,8 @@ def unreachable_nodes(evidence: Evidence) -> Iterator[Finding]:
 def missing_requirements(evidence: Evidence) -> Iterator[Finding]:
     """Explain the missing secrets and grants that would fail the job's next attempt."""
     job = evidence.job
-    names: dict[str, Secret | None] = {}
-
-    def note(name: str) -> str:
-        names[name] = evidence.view.secret(job.team, name)
-        return ""
-
-    with suppress(ValueError):
-        expand(msgspec.to_builtins(job.target), note)
-    if missing := [name for name, secret in names.items() if secret is None]:
+    names = sorted(secret_names(msgspec.to_builtins(job.target)))
+    if missing := [name for name in names if evidence.view.secret(job.team, name) is None]:
         yield Finding(
             code="missing_secret",
             severity="error",

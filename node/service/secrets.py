@@ -16,6 +16,7 @@ from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.interface.responses import SecretResponse
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok, read_after_commit
+from node.service.secret_users import users_of_secret
 from node.session.key_check import newer_reports
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DEFAULT_TEAM
@@ -110,16 +111,29 @@ class Secrets(BaseService):
                 return (await read_after_commit("The secret was saved", self.get(name, team=team)))[0]
         raise Unavailable("The secret was modified concurrently; no change was applied. Retry the request.")
 
-    async def delete(self, name: str, *, team: str | None = None, expected_version: int | None = None) -> None:
-        """Delete a secret, or raise NotFound. Later attempts that refer to it fail."""
+    async def delete(
+        self, name: str, *, team: str | None = None, expected_version: int | None = None, force: bool = False
+    ) -> None:
+        """Delete a secret. Raise NotFound or, unless `force` is set, Conflict with the names of its users."""
         team = team or DEFAULT_TEAM
         if not is_secret_name(name) or identifier_error(team, TEAM_LENGTH_MAX) is not None:
             raise _not_found(team, name)
+        if not force:
+            await self._check_unused(team, name)
         command = DeleteSecret(now_ms=self._clock.wall_ms(), team=team, name=name, expected_version=expected_version)
         reply = await self._proposer.propose(command)
         if reply.code == "unknown_secret":
             raise _not_found(team, name)
         expect_ok(reply)
+
+    async def _check_unused(self, team: str, name: str) -> None:
+        async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
+            users = [] if view.secret(team, name) is None else await users_of_secret(view, team, name)
+        if users:
+            raise Conflict(
+                f"Secret {name} is used by {', '.join(users)}. Their attempts or notifications would fail without it. "
+                "Remove the references first, or force the deletion."
+            )
 
     def _put_command(self, team: str, name: str, version: int, value: str) -> PutSecret:
         secret = Secret(team=team, name=name, version=version + 1, sealed=b"")

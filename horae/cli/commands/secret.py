@@ -1,16 +1,20 @@
 """The `horae secret` commands."""
 
 import sys
-from typing import IO, Any
+from typing import IO, TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import call, client_options
+from horae.cli.support.api import CommandFailed, call, client_options
 from horae.cli.support.completers import complete_secrets
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, cell, show, table
+from horae.cli.support.output import Json, cell, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
+if TYPE_CHECKING:
+    from horae_sdk import AsyncClient
+
+IN_USE = 409
 READ_BYTES_MAX = 64 * 1024
 """Maximum bytes to read. It exceeds the server's limit, so an oversized value is rejected rather than truncated."""
 
@@ -86,17 +90,29 @@ def list_secrets(server: str, output: str | None, team: str | None, **paging: An
 @click.argument("name", shell_complete=complete_secrets)
 @team_option
 @click.option("--version", type=click.IntRange(1), help="Fail unless the secret has this version.")
+@click.option("--force", is_flag=True, help="Delete the secret even if it is in use.")
 @server_option
-def delete(server: str, name: str, team: str | None, version: int | None) -> None:
+def delete(server: str, name: str, team: str | None, version: int | None, force: bool) -> None:
     """Delete a secret.
 
-    Later attempts of jobs that reference the secret will fail.
+    If jobs or the team's notifications refer to the secret, the command names them and deletes nothing. With --force,
+    their later attempts fail.
 
     \b
     Example:
       horae secret delete billing-key --team billing
     """
-    call(server, lambda client: client.delete_secret(name, team=team, version=version))
+    from horae_sdk import Refused
+
+    async def work(client: AsyncClient) -> None:
+        try:
+            await client.delete_secret(name, team=team, version=version, force=force)
+        except Refused as rejection:
+            if rejection.status != IN_USE:
+                raise
+            raise CommandFailed(f"{sanitize(rejection.detail)}\nTo delete it anyway, pass --force.") from None
+
+    call(server, work)
     click.echo(f"deleted secret {cell(name)}", err=True)
 
 

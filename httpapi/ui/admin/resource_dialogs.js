@@ -82,10 +82,16 @@ export function put(path, body, version, nameField = null) {
   return conditional("PUT", path, { body }, version, taken ?? []);
 }
 
-/** Ask for confirmation, then delete the resource at `path`, if it still has `version`. Resolves to true if it was deleted. */
-export function confirmDelete({ path, query, version, done, ...dialog }) {
+/** Ask for confirmation, then delete the resource at `path`, if it still has `version`. Resolves to true if it was deleted.
+ * With `onConflict`, status 409 closes the dialog, which resolves to `onConflict(problem)`. */
+export function confirmDelete({ path, query, version, done, onConflict, ...dialog }) {
   const act = async () => {
-    await conditional("DELETE", path, { query }, version, []);
+    try {
+      await conditional("DELETE", path, { query }, version, []);
+    } catch (problem) {
+      if (onConflict && problem.status === 409) return onConflict(problem);
+      throw problem;
+    }
     toast(done);
     return true;
   };

@@ -1,5 +1,6 @@
 // The Secrets page. A value exists only in the open dialog and in the body of the request that saves it.
 
+import { Problem } from "../lib/api.js";
 import { element } from "../lib/dom.js";
 import { timeElement } from "../lib/format.js";
 import { identity, may } from "../lib/identity.js";
@@ -49,15 +50,19 @@ export function showSecrets(page) {
     });
   }
 
-  function remove({ name, team, version }) {
-    confirmDelete({
+  async function remove({ name, team, version }) {
+    const deletion = { done: `Deleted secret ${name}.`, path: pathOf(name), version };
+    const inUse = await confirmDelete({
+      ...deletion,
       title: `Delete ${name} of team ${team}?`,
-      message: "The value cannot be recovered. Attempts of jobs that refer to the secret will fail.",
+      message: "The value cannot be recovered. If jobs use the secret, you will be asked again.",
       verb: "Delete secret",
-      done: `Deleted secret ${name}.`,
-      path: pathOf(name),
       query: { team },
-      version,
-    }).then(reload);
+      onConflict: (problem) => problem,
+    });
+    if (inUse instanceof Problem) {
+      await confirmDelete({ ...deletion, title: `${name} is in use`, message: inUse.message, verb: "Delete anyway", query: { team, force: true } });
+    }
+    reload();
   }
 }

@@ -870,9 +870,11 @@ class AsyncClient:
         """Iterate over the metadata of all secrets."""
         return items_of(lambda cursor: self.secrets(team=team, limit=PAGE_ITEMS_MAX, cursor=cursor))
 
-    async def delete_secret(self, name: str, *, team: str | None = None, version: int | None = None) -> None:
-        """Delete a secret. Attempts that refer to it fail from then on."""
-        await self._delete(path_of("secrets", name), version, team=team)
+    async def delete_secret(
+        self, name: str, *, team: str | None = None, version: int | None = None, force: bool = False
+    ) -> None:
+        """Delete a secret. One that is in use needs `force`, and attempts that refer to it fail from then on."""
+        await self._delete(path_of("secrets", name), version, team=team, force="true" if force else None)
 
     # Cluster
 

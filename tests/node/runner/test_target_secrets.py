@@ -200,7 +200,7 @@ async def test_each_attempt_gets_the_current_value(node: LiveNode, sink: Sink) -
 
 CHANGES = {
     "rotated": (lambda service: service.secrets.put("key", SecretRequest(value="new value")), ["new value"], ""),
-    "deleted": (lambda service: service.secrets.delete("key"), [], "has no secret key"),
+    "deleted": (lambda service: service.secrets.delete("key", force=True), [], "has no secret key"),
     "revoked": (lambda service: service.teams.put("default", TeamRequest(target_types=("noop",))), [], "may not use"),
     "unrelated": (lambda service: service.secrets.put("other", SecretRequest(value="new value")), [VALUE], ""),
 }

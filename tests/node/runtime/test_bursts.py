@@ -266,7 +266,7 @@ def test_a_secret_that_changes_after_preparation_takes_effect(
     [job_id] = create(cluster, 1, url="http://target/${secret:a}/200", max_retries=0)
     run_until(cluster, DUE_S - 0.5)
     if after is None:
-        cluster.call(lambda service: service.secrets.delete("a"))
+        cluster.call(lambda service: service.secrets.delete("a", force=True))
     else:
         set_secret(cluster, after)
     run_until(cluster, DUE_S + 1)
