@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import client_options, find_job_id
+from horae.cli.run.spreadsheet import write_runs
+from horae.cli.support.api import call, client_options, find_job_id
 from horae.cli.support.completers import complete_applications, complete_runs
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import TIME, optional_job_argument, selector_option
@@ -19,9 +20,9 @@ from horae.cli.support.output import (
     format_cause,
     format_time,
     readable_time,
+    run_output_option,
     table,
     terminal_width,
-    wide_output_option,
 )
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from horae.cli.support.times import format_elapsed, parse_time
@@ -57,10 +58,10 @@ def _reject_failed(context: click.Context, parameter: click.Parameter, texts: tu
 @click.option("--node", help="Show runs that have an attempt on this node.")
 @click.option("--since", "--from", "from_", type=TIME, help="Show runs due at or after this time, such as 1h or 07:00.")
 @click.option("--until", "--to", "to", type=TIME, help="Show runs due before this time.")
-@page_options(limit=LIST_DEFAULT, has_all=False)
+@page_options(limit=LIST_DEFAULT)
 @watch_option
 @server_option
-@wide_output_option
+@run_output_option
 def list_runs(
     server: str,
     output: str | None,
@@ -73,13 +74,15 @@ def list_runs(
     node: str | None,
     limit: int,
     cursor: str | None,
+    every: bool,
     **query: Any,
 ) -> None:
     """List the runs of all jobs or of one job, newest first.
 
     JOB is a job name or ID. Skipped ticks are listed as runs. Without JOB, runs that are not due yet are listed only
     with --until or --state scheduled,claimed. DELAY is the time from a run's release to its first attempt that was
-    sent. A narrow terminal omits columns; -o wide shows them all.
+    sent. A narrow terminal omits columns; -o wide shows them all. -o csv is for spreadsheets: its times are in UTC,
+    and text that could start a formula gets an apostrophe before it.
 
     \b
     Examples:
@@ -88,9 +91,12 @@ def list_runs(
       horae run list -l env=prod --node n2 --since 07:00 --until 08:00
       horae run list --application shop --task remind
       horae run list nightly-report --watch
+      horae run list --team billing --since 2026-11-01 --until 2026-12-01 --all -o csv > november.csv
     """
     if task is not None and application is None:
         raise click.UsageError("--task requires --application.")
+    if watch and (every or output == "csv"):
+        raise click.UsageError("--watch cannot be combined with --all or -o csv.")
 
     async def page_at(client: AsyncClient, job_id: str | None, **at: Any) -> Json:
         if job_id is None or selector or node is not None or application is not None:
@@ -101,8 +107,15 @@ def list_runs(
 
     async def work(client: AsyncClient) -> Json:
         job_id = None if job is None else await find_job_id(client, job, team)
-        return await page_fetcher(partial(page_at, job_id=job_id), limit=limit, cursor=cursor, every=False)(client)
+        return await page_fetcher(partial(page_at, job_id=job_id), limit=limit, cursor=cursor, every=every)(client)
 
+    async def write_spreadsheet(client: AsyncClient) -> None:
+        job_id = None if job is None else await find_job_id(client, job, team)
+        await write_runs(partial(page_at, client, job_id), limit=limit, cursor=cursor, every=every)
+
+    if output == "csv":
+        call(server, write_spreadsheet)
+        return
     as_text = partial(_run_table, with_job=job is None, wide=output == "wide")
     show_or_watch(server, work, output, as_text, watch=watch)
 
@@ -110,7 +123,7 @@ def list_runs(
 def _run_table(page: Json, *, with_job: bool, wide: bool) -> str:
     rows = [_run_row(run) for run in page["items"]]
     if not rows:
-        return with_page_hint("No runs found" + (" so far." if page["next_cursor"] else "."), page, has_all=False)
+        return with_page_hint("No runs found" + (" so far." if page["next_cursor"] else "."), page)
     hidden = {"JOB": not with_job, "TEAM": not wide and len({row["TEAM"] for row in rows}) == 1}
     columns = [name for name in rows[0] if not hidden.get(name)]
     today = readable_time(parse_time("now")).split()[0] + " "
@@ -120,7 +133,7 @@ def _run_table(page: Json, *, with_job: bool, wide: bool) -> str:
         rows = [{**row, "DUE": row["DUE"].removeprefix(today)} for row in rows]
     optional = () if wide else ("RUN ID", "DELAY", "TEAM")
     text = fitted_table(columns, [[row[name] for name in columns] for row in rows], optional=optional)
-    return with_page_hint(text, page, has_all=False)
+    return with_page_hint(text, page)
 
 
 def _run_row(run: Json) -> Json:

@@ -54,6 +54,7 @@ def _output_option[Command: Callable[..., Any]](*formats: str) -> Callable[[Comm
 
 output_option = _output_option("table", "json", "yaml")
 wide_output_option = _output_option("table", "wide", "json", "yaml")
+run_output_option = _output_option("table", "wide", "json", "yaml", "csv")
 
 
 def wants_table(output: str | None) -> bool:
