@@ -99,6 +99,7 @@ def check(driver: Driver) -> None:
     check_secondary_indexes(driver, runs)
     check_job_stats(driver, runs)
     check_health_and_labels(driver)
+    check_deleted_names(driver)
     check_parked_runs(runs)
     check_node_runs(driver, runs)
     check_deadlines(driver, runs)
@@ -422,6 +423,15 @@ def check_job_stats(driver: Driver, runs: dict[str, Run]) -> None:
         missing = {state: getattr(found, state.value) - states[state] for state in FINAL_STATES}
         assert all(count >= 0 for count in missing.values()) and (pruned or not any(missing.values()))
     assert {run.job_id for run in runs.values() if run.state in FINAL_STATES} <= set(stats)
+
+
+def check_deleted_names(driver: Driver) -> None:
+    """Check that each deleted job with a history is found by its name, except the finished calls of tasks."""
+    with driver.read_view() as view:
+        jobs = filter(None, map(view.job, {decode_job(row).job_id for row in driver.table("job_archive").values()}))
+        deleted = [job for job in jobs if job.deleted_ms is not None]
+    expected = [job.job_id.encode() for job in deleted if not (job.is_completed and job.target_type == "task")]
+    assert sorted(driver.table("deleted_names").values()) == sorted(expected)
 
 
 def check_health_and_labels(driver: Driver) -> None:

@@ -105,6 +105,10 @@ def job(view: JobView) -> Json:
     }
 
 
+def deleted_job(record: Job) -> Json:
+    return _fill(responses.DeletedJobResponse, record)
+
+
 def job_version(step: Step) -> Json:
     return _fill(
         responses.JobVersionResponse,

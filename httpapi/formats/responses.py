@@ -639,6 +639,19 @@ class TaskStatusResponse(ResponseBody, frozen=True, kw_only=True):
     run: Annotated[RunResponse | None, doc("The run for the job's `run_at`. Null until shortly before that time.")]
 
 
+class DeletedJobResponse(ResponseBody, frozen=True, kw_only=True):
+    """A deleted job that still has a history."""
+
+    job_id: Annotated[str, doc("Job ID, by which its runs and versions are listed.")]
+    name: Annotated[str, doc("Name of the job when it was deleted.")]
+    team: Annotated[str, doc("Owning team.")]
+    deleted_at: Annotated[Instant, doc("Time of the deletion.")]
+
+
+class DeletedJobPageResponse(PageResponse[DeletedJobResponse], frozen=True, kw_only=True):
+    """A page of deleted jobs."""
+
+
 class SecretPageResponse(PageResponse[SecretResponse], frozen=True, kw_only=True):
     """A page of secrets."""
 

@@ -119,6 +119,7 @@ METHODS = (
     Method("CreateJob", jobs.route, jobs.create),
     Method("GetJob", jobs.route, jobs.show),
     Method("ListJobs", jobs.route, jobs.list_jobs),
+    Method("ListDeletedJobs", jobs.route, jobs.list_deleted),
     Method("ListLabels", jobs.route, jobs.list_labels),
     Method("UpdateJob", jobs.route, jobs.patch, summary="Change the fields of a job that are set in the request"),
     Method("ReplaceJob", jobs.route, jobs.replace, summary="Create or replace a job. Omitted fields are reset"),

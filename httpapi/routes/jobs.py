@@ -3,6 +3,7 @@
 import contextlib
 import dataclasses
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Annotated, Any
 
 import msgspec
@@ -13,6 +14,7 @@ from httpapi.formats.job_definition import restored, version_changes
 from httpapi.formats.operations import NDJSON, Response
 from httpapi.formats.problem import UnsupportedMediaType, problem
 from httpapi.formats.responses import (
+    DeletedJobPageResponse,
     ExplanationResponse,
     JobBatchDeletedResponse,
     JobBatchResponse,
@@ -99,6 +101,7 @@ SEARCH = parameters.text(
     NAME_LENGTH_MAX,
 )
 NAME = parameters.text("name", "Filter by exact name.", NAME_LENGTH_MAX)
+DELETED_NAME = parameters.text("name", "Exact name. Required.", NAME_LENGTH_MAX)
 PREFIX = parameters.text(
     "prefix", "Filter by the start of the name, ignoring ASCII case. The default order is then `name`.", NAME_LENGTH_MAX
 )
@@ -244,6 +247,25 @@ async def list_jobs(
     )
     progress = {"scanned": found.scanned} if found.next_cursor and not found.items else {}
     return page_response(found, render.job, **progress)
+
+
+@route.read(
+    "/v1/deleted-jobs",
+    Response("A page of deleted jobs.", DeletedJobPageResponse),
+    role="viewer",
+    scope=scopes.in_handler,
+)
+async def list_deleted(
+    api: Scheduler, name: Annotated[str | None, DELETED_NAME], team: TeamFilter, page: Paging
+) -> web.Response:
+    """Find deleted jobs by name.
+
+    They are listed by team and then newest first, for as long as their history is kept. The finished calls of tasks
+    are not listed.
+    """
+    if name is None:
+        raise Malformed.of_field("name", "is required")
+    return page_response(await scopes.list_by_team(partial(api.jobs.deleted, name), team, page), render.deleted_job)
 
 
 @route.read("/v1/labels", Response("The labels in use.", LabelListResponse), role="viewer", scope=scopes.in_handler)

@@ -106,6 +106,7 @@ from statemachine.protocol.commands import (
     RunReply,
 )
 from statemachine.queries.read_view import ReadView
+from statemachine.store.deleted_names import position_of
 from statemachine.store.keys import job_id_of
 
 EFFECTIVE_TIMEOUT_S = 12.0
@@ -175,6 +176,12 @@ class Jobs(BaseService):
             items = [job_view(view, job) async for job in in_turns(found.jobs)]
         cursor = self._reads.scan_cursor(listing_of(sort), found.place)
         return JobPage(items=items, next_cursor=cursor, read=read, scanned=found.scanned)
+
+    async def deleted(self, name: str, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[Job]:
+        """List the deleted jobs of this name that still have a history, by team and then newest first."""
+        return await self._reads.page(
+            "deleted jobs", lambda view, after: view.deleted_jobs(team, name, after), position_of, page
+        )
 
     async def versions(self, job_id: str, **page: Unpack[PageOptions]) -> Page[Step]:
         """List the kept versions of a live or deleted job, newest first. Raise NotFound."""

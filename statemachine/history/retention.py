@@ -38,6 +38,7 @@ from statemachine.protocol.commands import PlainReply, PruneItem, PruneRuns
 from statemachine.protocol.events import RunsPruned
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext, read_clock_ms, read_gaps
 from statemachine.store.checksums import Transaction
+from statemachine.store.deleted_names import unindex_deleted
 from statemachine.store.expired_ticks import add_expired
 from statemachine.store.job_rows import AFTER_ALL, JobRows, row_suffix, unpack_row
 from statemachine.store.keys import (
@@ -397,6 +398,7 @@ def _prune(ctx: ApplyContext, item: PruneItem) -> list[Run]:
     if is_removed and not redriven_run_ids(ctx.transaction, ctx.tables, job.job_id, 1):
         for key, _ in list(_archived(ctx.transaction, ctx.tables, job.job_id)):
             ctx.transaction.delete(key, db=ctx.tables.job_archive)
+        unindex_deleted(ctx.transaction, ctx.tables, job)
         ctx.rows(job.job_id).forget_job()
         ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.expired_ticks)
         ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.notification_failures)

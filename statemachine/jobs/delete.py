@@ -16,6 +16,7 @@ from statemachine.recovery.quarantine import clear_quarantine
 from statemachine.runs.max_runs import delete_budget, start_budget
 from statemachine.runs.release import skip_timed_runs
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
+from statemachine.store.deleted_names import index_deleted, unindex_deleted
 from statemachine.store.errors import best_effort
 from statemachine.store.job_health import forget_health, index_health, read_health
 from statemachine.store.schedule_cursor import (
@@ -71,7 +72,9 @@ def remove_idle_job(ctx: ApplyContext, job: Job, *, is_completed: bool) -> None:
     remove_calendar_refs(ctx, job)
     unindex_job(ctx, job)
     ctx.drop_job(job.job_id)
-    archive(ctx, msgspec.structs.replace(job, deleted_ms=ctx.now_ms, is_completed=is_completed))
+    deleted = msgspec.structs.replace(job, deleted_ms=ctx.now_ms, is_completed=is_completed)
+    archive(ctx, deleted)
+    index_deleted(ctx.transaction, ctx.tables, deleted)
     ctx.count("jobs", -1)
     ctx.usage[job.team].jobs -= 1
     ctx.emit(EVERY_NODE, JobDeleted(job_id=job.job_id))
@@ -88,6 +91,7 @@ def restore_job(ctx: ApplyContext, job: Job) -> bool:
         return False
     if job.max_runs is not None:
         start_budget(ctx, job, runs_used_before_deletion(ctx.transaction, ctx.tables, job))
+    unindex_deleted(ctx.transaction, ctx.tables, job)
     set_deleted(ctx.transaction, ctx.tables, job.job_id, is_deleted=False)
     ctx.put_job(job := msgspec.structs.replace(job, deleted_ms=None, is_completed=False))
     index_jobs(ctx, [job])

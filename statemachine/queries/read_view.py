@@ -119,6 +119,7 @@ from statemachine.store.groups import count_due, decode_group
 from statemachine.store.interruptions import read_cluster_pauses, read_outages
 from statemachine.store.job_health import read_error, read_health, read_stats
 from statemachine.store.job_rows import AFTER_ALL, JobRows, row_suffix
+from statemachine.store.deleted_names import deleted_ids
 from statemachine.store.keys import (
     KEY_BYTES_MAX,
     LANE_END,
@@ -223,6 +224,10 @@ class ReadView(TableReader):
         for job_id in index.by_id(team, after_id) if name is None else index.named(team, name):
             if job_id > (after_id or ""):
                 yield decode_job(encoded_job(self._transaction, self._tables, job_id))
+
+    def deleted_jobs(self, team: str | None, name: str, after: str | None = None) -> Iterator[Job]:
+        """Yield the deleted jobs of this name that have a history, by team and then newest first."""
+        return filter(None, map(self.job, deleted_ids(self._transaction, self._tables, team, name, after or "")))
 
     def requirements_after(self, place: str) -> Iterator[Requirements]:
         """Yield what each live job needs, in the order of the table, starting after a place in it."""

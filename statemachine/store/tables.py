@@ -78,6 +78,7 @@ class Tables:
     job_archive: Any  # job_id \0 version → Job: earlier versions, and the last one of a deleted job
     names: Any  # name key, team → job_id
     team_names: Any  # team \0 name key → job_id
+    deleted_names: Any  # digest of name, team \0 newest first, job_id → job_id (deleted_names.py)
     paused_jobs: Any  # job_id → nothing
     pause_ends: Any  # paused_until_ms, job_id → team
     source_jobs: Any  # digest of a source filter, job_id → nothing: applied and imported jobs

@@ -34,6 +34,7 @@ UNAUTHORIZED, FORBIDDEN, NOT_FOUND = 401, 403, 404
 CONCURRENT_REQUESTS = 32
 """Enough concurrent requests to share Raft commits without overloading a node."""
 SIMILAR_CANDIDATES_MAX, SIMILAR_NAMES_MAX = 200, 3
+DELETED_JOBS_READ_MAX = 500
 RUN_ID_PREFIX = re.compile(r"[0-9a-f]{12}-")
 LOG_STORE_UNAVAILABLE = "urn:horae:error:log-store-unavailable"
 NO_SUCH_PATH = "urn:horae:error:no-such-path"
@@ -253,14 +254,34 @@ async def _task_command(client: AsyncClient, text: str, team: str | None) -> str
 
 
 async def find_job_id(client: AsyncClient, text: str, team: str | None) -> str:
-    """Return the ID of the job that `find_job` finds, or of a deleted job, which keeps its runs but not its name."""
+    """Return the ID of the job that `find_job` finds, or else of a deleted job that has this ID or had this name."""
     try:
         return str((await find_job(client, text, team))["job_id"])
     except JobNotFound:
         page = await if_found(client.runs(text, limit=1)) if resembles_ulid(text) else None
-        if page is None or team not in (None, *(run["team"] for run in page["items"])):
-            raise
-        return text
+        if page is not None and team in (None, *(run["team"] for run in page["items"])):
+            return text
+        if job_id := await _deleted_job_id(client, text, team):
+            return job_id
+        raise
+
+
+async def _deleted_job_id(client: AsyncClient, name: str, team: str | None) -> str | None:
+    """Return the ID of the last deleted job of this name. Raises CommandFailed if several teams had one."""
+    page = await if_found(client.deleted_jobs(name, team=team, limit=DELETED_JOBS_READ_MAX))
+    if page is None or not page["items"]:
+        return None
+    if len(teams := sorted({job["team"] for job in page["items"]})) > 1:
+        raise CommandFailed(
+            sanitize(f"Several teams had a job named {name} ({', '.join(teams)}). Select one with --team.")
+        )
+    last, *earlier = page["items"]
+    note = f"Job {name} ({last['job_id']}) was deleted at {last['deleted_at']}."
+    if earlier:
+        note += f" Earlier jobs of this name: {', '.join(job['job_id'] for job in earlier[:SIMILAR_NAMES_MAX])}"
+        note += ", …" if earlier[SIMILAR_NAMES_MAX:] else "."
+    click.echo(sanitize(note), err=True)
+    return last["job_id"]
 
 
 async def if_found[T](request: Awaitable[T]) -> T | None:

@@ -32,7 +32,7 @@ export function suggestTeamsAndLabels(filters, signal) {
   filters.root.addEventListener("focusin", suggest, { once: true });
 }
 
-/** Return the field for a job's name. It takes over the `job_id` of a link, which is the only way to name a deleted job. */
+/** Return the field for a job's name. It takes over the `job_id` of a link. */
 export function jobField(page) {
   if (page.query.has("job_id")) page.query.set("job", page.query.get("job_id"));
   page.query.delete("job_id");
@@ -49,16 +49,19 @@ export function suggestJobs(filters, signal) {
   input.addEventListener("input", coalesce(suggest, SUGGEST_AFTER_MS, signal));
 }
 
-/** Return a bar's values with the API's `job_id` in place of `job`. Throws a Problem unless exactly one job has the name. */
+/** Return a bar's values with the API's `job_id` in place of `job`. Throws a Problem unless one team has, or had, a job of that name. */
 export async function withJobId({ job: name, ...values }, signal) {
   if (name === undefined) return values;
-  const jobs = (await read("/v1/jobs", { query: { name, team: values.team }, signal })).body.items;
-  if (jobs.length > 1) {
-    const teams = jobs.map(({ team }) => team).sort().join(", ");
+  const named = async (path) => (await read(path, { query: { name, team: values.team }, signal })).body.items;
+  const live = await named("/v1/jobs");
+  const jobs = live.length > 0 ? live : await named("/v1/deleted-jobs"); // A team's last deleted job comes first.
+  const owners = new Set(jobs.map(({ team }) => team));
+  if (owners.size > 1) {
+    const teams = [...owners].sort().join(", ");
     throw new Problem({ status: 409, detail: `Several teams have a job named ${name}. Enter one of them in the Team filter: ${teams}.` });
   }
   if (jobs.length === 0 && !JOB_ID.test(name)) {
-    throw new Problem({ status: 404, detail: `No job${values.team ? ` of team ${values.team}` : ""} is named ${name}. For a deleted job, enter its ID.` });
+    throw new Problem({ status: 404, detail: `No job${values.team ? ` of team ${values.team}` : ""} is named ${name}.` });
   }
   return { ...values, job_id: jobs[0]?.job_id ?? name };
 }

@@ -235,6 +235,12 @@ class AsyncClient:
         """Iterate over all jobs that match the filters of `jobs`."""
         return items_of(lambda cursor: self.jobs(limit=PAGE_ITEMS_MAX, cursor=cursor, **filters))
 
+    async def deleted_jobs(
+        self, name: str, *, team: str | None = None, limit: int | None = None, cursor: str | None = None
+    ) -> models.DeletedJobPageResponse:
+        """Return a page of the deleted jobs of this name that still have a history, by team and then newest first."""
+        return await self._get("/v1/deleted-jobs", name=name, team=team, limit=limit, cursor=cursor)
+
     async def labels(self, *, team: str | None = None) -> models.LabelListResponse:
         """Return some of the label names and values that jobs have."""
         return await self._get("/v1/labels", team=team)

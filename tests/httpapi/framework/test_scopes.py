@@ -89,6 +89,8 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("GET /v1/cluster/unrunnable-jobs", "", None, 403),
     ("GET /v1/events", "", None, 200),
     ("GET /v1/events", "team={team}", None, 200),
+    ("GET /v1/deleted-jobs", "name=beat", None, 200),
+    ("GET /v1/deleted-jobs", "name=beat&team={team}", None, 403),
     ("GET /v1/labels", "", None, 200),
     ("GET /v1/labels", "team={team}", None, 403),
     ("GET /v1/overview", "", None, 200),

@@ -109,6 +109,12 @@ async def versions(backend: Backend) -> Filled:
     return Filled({"job_id": job_id})
 
 
+async def deleted_jobs(backend: Backend) -> Filled:
+    for team in ("red", "blue", "red", "red", "blue"):
+        await backend.service.jobs.delete(await backend.create_job(name="gone", team=team))
+    return Filled({})
+
+
 async def backfills(backend: Backend) -> Filled:
     job_id, other = await backend.create_job(), await backend.create_job(name="other")
     for each in (job_id, other, job_id, job_id, job_id):
@@ -222,6 +228,7 @@ CASES = {
     "/v1/dead-run-groups": Case(runs, {"": 5, "team=red": 3, "job_id={job_id}": 2}, ("last_at",), descending=True),
     "/v1/jobs/{job_id}/versions": Case(versions, {"": 11}, ("version",), descending=True),
     "/v1/jobs/{job_id}/backfills": Case(backfills, {"": 4}, ("backfill_id",)),
+    "/v1/deleted-jobs": Case(deleted_jobs, {"name=gone": 5, "name=gone&team=red": 3}, ("team",)),
     "/v1/calendars": Case(calendars, {"": 5}, ("name",)),
     "/v1/teams": Case(teams, {"": 5}, ("team",)),
     "/v1/applications": Case(applications, {"": 9, "team=red": 3}, ("team", "name")),
