@@ -7,6 +7,7 @@ The patterns run on users' text whenever a job is read, so each takes linear tim
 """
 
 import re
+import string
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
@@ -18,38 +19,37 @@ _SEARCHED_FIELDS = frozenset(
 )
 _MAPS_OF_NAMES = ("headers", "metadata", "env", "params")
 
-_WORD = (
-    r"(?:authorization|cookie|token(?!s|iz)|secret|passw|passphrase|sshpass|credential|signature"
-    r"|(?:api|access|private|encryption|license|subscription|functions)[_.-]?key"
-    r"|(?<![a-z])(?:pass|pwd|auth|sig)(?![a-z])|(?<=[?&])key(?==))"
+# The patterns are for lower-case text. Each alternative starts with a literal, which makes a search many times faster.
+_WORDS = (
+    *("authorization", "cookie", "token(?!s|iz)", "secret", "passw", "passphrase", "sshpass", "credential"),
+    *(f"{kind}[_.-]?key" for kind in ("api", "access", "private", "encryption", "license", "subscription")),
+    *(f"{word}(?<![a-z]{word})(?![a-z])" for word in ("pass", "pwd", "auth", "sig")),
+    *("signature", "functions-key", "key(?<=[?&]key)(?==)"),
 )
-_NAME = rf"{_WORD}[\w-]{{0,32}}+(?<!file)(?<!path)(?<!dir)(?<!url)(?<!name)(?<![_-]id)(?<![_-]stdin)"
-"""The end of a name, from its telling word on. A name such as TOKEN_FILE only says where the credential is."""
+_NAME_END = r"[\w-]{0,32}+(?<!file)(?<!path)(?<!dir)(?<!url)(?<!name)(?<![_-]id)(?<![_-]stdin)"
+"""What may follow the word in a name. A name such as TOKEN_FILE only says where the credential is."""
+_NAME = f"(?:{'|'.join(_WORDS)}){_NAME_END}"
 _VALUE = r"""(?:"((?:[^"\\\n]|\\.)++)|'([^'\n]++)|([^\s&;"']++))"""
-_CREDENTIAL_NAME = re.compile(rf"{_NAME}\Z", re.IGNORECASE)
-_IN_TEXT = re.compile(
-    "|".join(
-        (
-            r'://[^\s/?#":]*+:([^\s/?#"]+)@',  # postgres://user:PASSWORD@host
-            r'(?:(?<=http)|(?<=https))://([^\s/?#":]+)@',  # https://TOKEN@host
-            r"://(?:hooks\.slack\.com/\w++/|discord(?:app)?\.com/api/webhooks/|api\.telegram\.org/bot)([^\s?\"']++)",
-            rf"{_NAME}={_VALUE}",  # a query, a form, a shell variable or an option
-            rf"""{_NAME}["']\s*+:\s*+(?=["']){_VALUE}""",  # JSON
-            rf"""{_NAME}: ++([^"'\r\n]++)""",  # a header in a command
-            rf"--[a-z-]{{0,32}}?{_NAME} ++(?![-<>|]){_VALUE}",
-            r"""(?<!\S)(?:-u|--user)[ =]["']?[^\s:]{1,256}+:(?!\d++\s)([^\s"']++)""",  # curl, but not a user and group
-            rf"\b(?:mysql|mariadb)[^|;&\n]{{0,200}}? -p{_VALUE}",
-            r"PRIVATE KEY-----\s++([\w+/=*][\w+/=*\s]*+)",
-        )
-    ),
-    re.IGNORECASE,
+_CREDENTIAL_NAME = re.compile(rf"{_NAME}\Z")
+_IN_TEXT = tuple(
+    re.compile(pattern)
+    for pattern in (
+        r'://[^\s/?#":]*+:([^\s/?#"]+)@',  # postgres://user:PASSWORD@host
+        r'https?://([^\s/?#":]+)@',  # https://TOKEN@host
+        r"://(?:hooks\.slack\.com/\w++/|discord(?:app)?\.com/api/webhooks/|api\.telegram\.org/bot)([^\s?\"']++)",
+        # name=VALUE in a query, a form or a shell; "name": "VALUE" in JSON; a header in a command
+        rf"""{_NAME}(?:(?:=|["']\s*+:\s*+(?=["'])){_VALUE}|: ++([^"'\r\n]++))""",
+        rf"--(?<![\w-]--)[a-z-]{{0,32}}?{_NAME} ++(?![-<>|]){_VALUE}",
+        r"""-(?<!\S-)(?:u|-user)[ =]["']?[^\s:]{1,256}+:(?!\d++\s)([^\s"']++)""",  # curl, but not a user and group
+        rf"m(?:ysql|ariadb)[^|;&\n]{{0,200}}? -p(?!\d{{4}}\b){_VALUE}",  # but not the port in -P3306
+        r"private key-----\s++([\w+/=*][\w+/=*\s]*+)",
+    )
 )
-"""The group that matches is the credential."""
-_CLUE = re.compile(
-    "@|auth|cookie|token|secret|pass|pwd|credential|sig|key|hooks|telegram|-u|mysql|mariadb",
-)
-"""Lower-case text that every match of _IN_TEXT has. Most texts have none, and this search is many times faster."""
-_REFERENCE = re.compile(r"(?:(?<![\w-])[\w-]++[ =:])?\$\{(?:secret|run):[\w.-]++\}")
+"""The last group that matches is the credential."""
+_ASCII_LOWER = str.maketrans(string.ascii_uppercase, string.ascii_lowercase)
+"""Unlike `str.lower`, it never changes the length of a text."""
+_LABEL = r"(?<![\w-])(?:(?i:bearer|basic|token|bot|oauth|ssws|[a-z-]{0,16}key) |[\w-]++[=:])"
+_REFERENCE = re.compile(rf"(?:{_LABEL})?\$\{{(?:secret|run):[\w.-]++\}}")
 """A reference with its label, as in `Bearer ${secret:NAME}`."""
 _SHELL_EXPANSION = re.compile(r"(?:\w++ )?(?:\$[A-Z_][A-Z0-9_]*+\Z|\$[({]|`)")
 
@@ -93,15 +93,20 @@ def _texts(value: Any, keys: Keys, name: str) -> Iterator[Text]:
 
 def credential_spans(value: str, name: str = "") -> list[Span]:
     """Return where the credentials in a text are. `name` is that of its header, variable or option."""
-    if name and _CREDENTIAL_NAME.search(name):
+    if name and _CREDENTIAL_NAME.search(name.lower()):
         return [(0, len(value))] if _is_literal(value) else []
     if name in ("-u", "--user"):
         shift = len("-u ")
         return [(start - shift, end - shift) for start, end in credential_spans(f"-u {value} ")]
-    if not _CLUE.search(value.lower()):
-        return []
-    spans = (match.span(match.lastindex or 0) for match in _IN_TEXT.finditer(value))
-    return [(start, end) for start, end in spans if _is_literal_in_text(value[start:end])]
+    lowered = value.translate(_ASCII_LOWER)
+    found = sorted(match.span(match.lastindex or 0) for pattern in _IN_TEXT for match in pattern.finditer(lowered))
+    spans: list[Span] = []
+    for start, end in (span for span in found if _is_literal_in_text(value[slice(*span)])):
+        if spans and start <= spans[-1][1]:  # Two patterns overlap.
+            spans[-1] = spans[-1][0], max(end, spans[-1][1])
+        else:
+            spans.append((start, end))
+    return spans
 
 
 def _is_literal(value: str) -> bool:
@@ -114,7 +119,8 @@ def _is_literal_in_text(value: str) -> bool:
 
 def without_credentials(value: str, mask: str, name: str = "") -> str:
     """Return a text with `mask` in the place of each credential."""
-    parts, position = [], 0
+    parts: list[str] = []
+    position = 0
     for start, end in credential_spans(value, name):
         parts += value[position:start], mask
         position = end
