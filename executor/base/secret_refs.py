@@ -20,6 +20,8 @@ from executor.base.text import url_head
 NAME_CHARS_MAX = 63
 NAME_PATTERN = rf"[a-z0-9][a-z0-9._-]{{0,{NAME_CHARS_MAX - 1}}}"
 NAME_RULE = f"1 to {NAME_CHARS_MAX} characters from a-z 0-9 . _ -, starting with a letter or digit"
+SECRET_VALUE_CHARS_MIN = 4
+"""Shorter values cannot be masked reliably in attempt output."""
 REFERENCES_MAX = 64
 """Maximum secret references per target, including escaped ones. Bounds the cost of expansion and masking."""
 EXPANSION_BYTES_MAX = 64 * 1024

@@ -29,7 +29,7 @@ def job_warnings(args: Any, schedule: str | Sequence[str] | None, parts: Mapping
 
 def credential_warning(credential: Credential) -> str:
     """Return the offer to store a credential as a secret, in a way that its field accepts."""
-    field, name = credential.keys[1], _secret_name(credential)
+    field, name = credential.keys[1], secret_name_for(credential)
     reference = f"${{secret:{name}}}"
     if field in ("job_template", "oauth2"):
         instead = "a Kubernetes Secret" if field == "job_template" else "oauth2.client_secret"
@@ -44,6 +44,7 @@ def credential_warning(credential: Credential) -> str:
     return f"{credential.path} {NOT_ENCRYPTED} To encrypt it, run `horae secret set {name}` and {use}."
 
 
-def _secret_name(credential: Credential) -> str:
+def secret_name_for(credential: Credential) -> str:
+    """Return a name for its secret after its header or variable, or else NAME."""
     name = re.sub(r"[^a-z0-9]+", "-", credential.name.lower()).strip("-")
     return name if is_secret_name(name) else "NAME"

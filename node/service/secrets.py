@@ -7,7 +7,7 @@ from typing import Annotated, Unpack
 
 import msgspec
 
-from executor.base.secret_refs import NAME_RULE, is_secret_name
+from executor.base.secret_refs import NAME_RULE, SECRET_VALUE_CHARS_MIN, is_secret_name
 from node.base.clock import rfc3339
 from node.base.encryption import DecryptionError, MissingKey, SecretCipher
 from node.base.names import identifier_error
@@ -30,8 +30,6 @@ from statemachine.queries.read_view import ReadView
 TRIES_MAX = 5
 """Maximum tries to save a secret. Encryption is bound to the version, so a concurrent change forces a retry."""
 
-SECRET_VALUE_CHARS_MIN = 4
-"""Shorter values cannot be masked reliably in attempt output."""
 SECRET_VALUE_BYTES_MAX = 16 * 1024
 
 

@@ -62,7 +62,7 @@ def import_crontab(
 
     Use - to read standard input. Each job records the host and path of its crontab; --source replaces the host name.
     Importing a crontab again applies its changes and keeps edits to the jobs. Standard input can only add jobs unless
-    --source is set. With -o yaml, the command prints manifests for `horae job apply` and changes nothing. If an entry
+    --source is set. With -o yaml, the command prints manifests for `horae job apply` and changes no job. If an entry
     is rejected or has a conflict, the exit code is 1, and the others are still imported unless --prune is set.
 
     Nodes need --allow-commands, and --allow-users for the users. If tokens are required, the team needs permission

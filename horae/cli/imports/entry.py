@@ -41,6 +41,8 @@ class Imported:
     """Set if unrelated inputs can share the source. The entry is rejected with it instead of updating a job."""
     origin: str | None = None
     """The absolute path of its file. Despite `update_error`, a file may update or prune the jobs that came from it."""
+    secrets: dict[str, str] = field(default_factory=dict, repr=False)
+    """The values that --store-secrets has taken out of `body`, by the names of their secrets."""
     description: str = ""
     ticks: Sequence[str] = ()
 

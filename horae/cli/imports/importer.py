@@ -15,6 +15,7 @@ from horae.cli.imports.entry import DEFAULT_CLUSTER, Imported, Outcome, Scope
 from horae.cli.imports.options import ImportOptions
 from horae.cli.imports.reconcile import Reconciler, error_lines, manifest_of, name_duplicates, origin_key
 from horae.cli.imports.report import report
+from horae.cli.imports.secrets import movable_credentials, refer_to_secrets, store_secrets
 from horae.cli.support.api import ClusterUnavailable, CommandFailed, call
 from horae.cli.support.manifests import (
     Document,
@@ -25,7 +26,7 @@ from horae.cli.support.manifests import (
     read_manifests,
 )
 from horae.cli.support.output import sanitize
-from httpapi.formats.job_warnings import credential_warning
+from httpapi.formats.job_warnings import NOT_ENCRYPTED, credential_warning
 from node.base.clock import SystemClock
 from node.base.wording import plural
 from node.cron.schedule import compile_schedule, instant_text, pin_tzdata
@@ -39,7 +40,7 @@ TICKS_SHOWN = 2
 def run_import(imported: Sequence[Imported], options: ImportOptions, *, noun: str, scope: Scope | None = None) -> None:
     """Import the entries, which `noun` names in messages. Exits with 1 if one is rejected or has a conflict.
 
-    YAML output does not use the cluster. A dry run only previews the entries if the cluster is unavailable.
+    YAML output changes no job. A dry run only previews the entries if the cluster is unavailable.
     """
     if options.prune and options.output == "yaml":
         raise click.UsageError("--prune cannot be used with -o yaml, which changes nothing.")
@@ -47,10 +48,13 @@ def run_import(imported: Sequence[Imported], options: ImportOptions, *, noun: st
         raise click.UsageError("--prune needs confirmation, but input is not interactive. Pass --yes or --dry-run.")
     pin_tzdata()
     scope, now_ms = scope or Scope(), SystemClock().wall_ms()
+    if options.store_secrets:
+        refer_to_secrets(imported)
     outcomes = _validate(imported, scope, now_ms)
     try:
         if options.output == "yaml":
             name_duplicates(outcomes)
+            _store_secrets(outcomes, options)
         else:
             _apply(outcomes, options, scope)
     finally:
@@ -135,7 +139,13 @@ def _describe(entry: Imported, now_ms: int) -> None:
     assert entry.body is not None
     # An existing job may have times in the past. Those of a new job are checked when it is created.
     desired = read_desired(manifest_of(entry, entry.body.get("name")), team=None, now_ms=0)
-    entry.notes += map(credential_warning, desired.new_secrets)
+    movable = list(movable_credentials(entry))
+    entry.notes += (
+        f"{one.path} {NOT_ENCRYPTED} To store it as a secret, pass --store-secrets."
+        if one in movable
+        else credential_warning(one)
+        for one in desired.new_secrets
+    )
     schedule = compile_schedule(desired.schedule, PLACEHOLDER_ID)
     entry.description = schedule.describe()
     entry.ticks = [instant_text(tick_ms) for tick_ms in schedule.between(now_ms, LAST_S * 1000, TICKS_SHOWN)]
@@ -157,6 +167,7 @@ def _apply(outcomes: list[Outcome], options: ImportOptions, scope: Scope) -> Non
             ]
             click.echo("Nothing was pruned or changed, because of the errors below.", err=True)
             return
+    _store_secrets(outcomes, options)
     try:
         reconcile(outcomes, options)
     except ClusterUnavailable:
@@ -167,6 +178,11 @@ def _apply(outcomes: list[Outcome], options: ImportOptions, scope: Scope) -> Non
     gone = [item for item in outcomes if item.result == "disappeared"]
     if options.prune and gone and _may_prune(outcomes, gone, options):
         call(options.server, lambda client: Reconciler(client=client, options=options).prune(gone))
+
+
+def _store_secrets(outcomes: Sequence[Outcome], options: ImportOptions) -> None:
+    if not options.dry_run:
+        store_secrets(outcomes, options.server)
 
 
 def _may_prune(outcomes: Sequence[Outcome], gone: Sequence[Outcome], options: ImportOptions) -> bool:

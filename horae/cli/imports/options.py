@@ -21,6 +21,7 @@ class ImportOptions:
     source: str | None
     dry_run: bool
     on_conflict: str
+    store_secrets: bool
     prune: bool
     yes: bool
 
@@ -40,6 +41,11 @@ _options = combined(
         show_default=True,
         help="If a field changed both in the job and in the source: skip the job, keep the edit, or overwrite it.",
     ),
+    click.option(
+        "--store-secrets",
+        is_flag=True,
+        help="Store the credentials in variables and headers as team secrets, and refer to them. Also with -o yaml.",
+    ),
     click.option("--prune", is_flag=True, help="Delete the jobs whose entries have disappeared from the source."),
     click.option("-y", "--yes", is_flag=True, help="Prune without asking for confirmation."),
     client_options,
@@ -55,7 +61,7 @@ def import_options(command: Callable[..., None]) -> Callable[..., None]:
     @functools.wraps(command)
     def with_options(**values: Any) -> None:
         shared = {field.name: values.pop(field.name) for field in fields(ImportOptions)}
-        if values["team"] is None and shared["output"] != "yaml":
+        if values["team"] is None and (shared["output"] != "yaml" or shared["store_secrets"]):
             values["team"] = own_team(shared["server"])
         command(options=ImportOptions(**shared), **values)
 

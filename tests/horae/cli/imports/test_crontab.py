@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from horae.cli.imports import crontab
 from horae.cli.main import main
+from node.interface.placeholders import masked_webhook
 from tests.support.horae.cli import Horae
 from tests.support.paths import ROOT
 
@@ -214,7 +215,7 @@ def test_spool_file_runs_as_its_owner(horae: Horae, tmp_path: Path) -> None:
 def test_notify_url_is_set_on_imported_jobs(horae: Horae) -> None:
     url = "http://127.0.0.1:9/x"
     horae("crontab", "import", "-", "--tz", "UTC", "--notify-url", url, input="RANDOM_DELAY=\n5 4 * * * /x\n")
-    assert json.loads(horae("job", "show", "x").stdout)["notify"]["url"] == url
+    assert json.loads(horae("job", "show", "x").stdout)["notify"]["url"] == masked_webhook(url)
 
 
 def test_empty_crontab_and_invalid_random_delay_are_reported(horae: Horae) -> None:
