@@ -13,10 +13,12 @@ from chaos.fuzz.scenario import Json, second
 from chaos.model.ticks import jitters_s
 from executor.http.signing import SECRET_MASK
 from node.base.clock import rfc3339, unix_ms
+from node.interface.placeholders import masked_webhook
 from statemachine.model.limits import OLDER_EDITS_KEPT_MAX
 
 CLOCK_CHANGES = ("2027-03-28T00:00:00Z", "2027-10-31T00:00:00Z")
 """An hour before the clocks change in Europe."""
+RECEIVER = "http://receiver.test/"
 PREVIEW_TICKS = 10
 _SHOWN_AS = {SIGNING_KEY: SECRET_MASK, "low": 2, "high": 8}
 
@@ -30,6 +32,8 @@ def contains(shown: Any, requested: Any) -> bool:
         return all(contains(shown.get(name), value) for name, value in requested.items())
     if isinstance(requested, list) and isinstance(shown, list):
         return sorted(shown) == sorted(requested)
+    if isinstance(requested, str) and requested.startswith(RECEIVER):
+        return bool(shown == masked_webhook(requested))
     return requested is None or shown == (
         _SHOWN_AS.get(requested, requested) if isinstance(requested, str) else requested
     )

@@ -22,6 +22,7 @@ from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import MOVED, Call, Notification, Request
 from chaos.history.allowances import OBSERVATION_LAG_S, Allowance
 from executor.http.signing import SECRET_MASK
+from node.interface.placeholders import masked_webhook
 
 LEASE_MARGIN = Allowance(0.1, "runbooks/restart.md#choose-the-lease", "up to 13% early")
 
@@ -243,7 +244,7 @@ def _describes(notify: Json, seen: Notification, event: Any) -> bool:
     if "dead" in events and data.get("reason") == "unavailable":  # The run waits instead of dying.
         events.add("unhealthy")
     return bool(
-        seen.destination == notify["url"]
+        notify["url"] in (seen.destination, masked_webhook(seen.destination))
         and seen.headers.get("webhook-signature") == _signature(notify.get("signing_secret"), seen.headers, seen.body)
         and name in events
         and (name != "dead" or data["consecutive_failures"] >= notify.get("threshold", 1))
