@@ -14,6 +14,7 @@ target:
 max_retries: 0
 notify:
   overdue_s: 3600
+  include_output: true  # Quote the end of the log. Remove it if the target can print passwords.
   to:
     - ops@example.com
     - ${secret:slack}

@@ -3,7 +3,6 @@
 import math
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import replace
 
 import msgspec
@@ -17,7 +16,7 @@ from node.explain.evidence import Evidence, duration, sentence
 from node.explain.interruptions import interruptions_between
 from node.interface.explanations import Finding, FindingCode
 from statemachine.model.job_spec import TIMEOUT_S_MAX
-from statemachine.model.records import NOT_RETRYABLE, UNAVAILABLE, Attempt, AttemptOutcome, Job, Run, Secret
+from statemachine.model.records import NOT_RETRYABLE, UNAVAILABLE, Attempt, AttemptOutcome, Job, Run
 from statemachine.store.ready_queue import target_name
 
 _VERBS = {

@@ -114,12 +114,12 @@ from statemachine.store.apply_context import (
     read_timekeeping,
 )
 from statemachine.store.checksums import Transaction
+from statemachine.store.deleted_names import deleted_ids
 from statemachine.store.destinations import decode_destination, waited_key
 from statemachine.store.groups import count_due, decode_group
 from statemachine.store.interruptions import read_cluster_pauses, read_outages
 from statemachine.store.job_health import read_error, read_health, read_stats
 from statemachine.store.job_rows import AFTER_ALL, JobRows, row_suffix
-from statemachine.store.deleted_names import deleted_ids
 from statemachine.store.keys import (
     KEY_BYTES_MAX,
     LANE_END,

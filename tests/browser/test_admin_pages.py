@@ -145,8 +145,12 @@ def test_secret_is_saved_exactly_and_leaves_no_trace(guarded: Guarded) -> None:
     assert guarded.backend.secret_value("billing", "db") == "hunter2-new"
     traces = "[document.documentElement.outerHTML, location.href, {...localStorage}, {...sessionStorage}]"
     assert "hunter2" not in evaluate(screen, f"JSON.stringify({traces})")
+    job = {"name": "dump", "team": "billing", "schedule": "@every 1h", "target": {"type": "noop"}}
+    guarded.call("POST", "/v1/jobs", job | {"notify": {"to": ["${secret:db}"]}})
     screen.press("Delete billing/db")
-    submit(screen, "Delete secret")
+    screen.press("Delete secret")
+    screen.see("Secret db is used by job dump.")
+    submit(screen, "Delete anyway")
     screen.see("No secrets yet.")
 
 

@@ -39,7 +39,7 @@ async def test_team_urls_are_masked_and_survive_a_round_trip(api: TestClient, ba
         ("ops@example.com", "--smtp-url"),
         ("syslog://hunter2", "use one of"),
         ("slack://hunter2/${secret:a}", "whole URL"),
-        ("slack://********0123abcd", "actual URL"),
+        ("slack://********0123abcd", "actual value"),
         (URLS[0], "twice"),
     ],
 )

@@ -5,6 +5,9 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
+from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.problems import problem_of
+
 VALUE = "hunter2-and-more"
 
 
@@ -98,3 +101,28 @@ async def test_malformed_reference_names_its_field(api: TestClient) -> None:
     [error] = (await response.json())["errors"]
     assert error["path"] == "target.headers.X-Key"
     assert "${secret:NAME}" in error["message"]
+
+
+async def test_deleting_a_secret_in_use_names_its_users(api: TestClient, backend: Backend) -> None:
+    await api.put("/v1/secrets/pw", json={"value": VALUE})
+    http = {"type": "http", "url": "http://127.0.0.1:9000/form"}
+    await backend.create_job(name="in-args", target=http, args={"key": "${secret:pw}"})
+    await backend.create_job(name="escaped", target=http | {"body": "$${secret:pw} ${secret:pw2}"})
+    await backend.create_job(name="foreign", team="red", target=http | {"body": "${secret:pw}"})
+    await backend.create_job(name="form", target=http | {"body": "user=a&password=${secret:pw}"})
+    await backend.create_job(name="env", target={"type": "command", "argv": ["a"], "env": {"A": "${secret:pw}"}})
+    await backend.create_job(name="hook", notify={"url": "https://a.example/${secret:pw}"})
+    await api.put("/v1/teams/default", json={"notify": {"to": ["${secret:pw}"]}})
+    problem = await problem_of(await api.delete("/v1/secrets/pw"), 409)
+    assert "by job env, job form, job hook, the default notifications of team default." in problem["detail"]
+    assert (await api.delete("/v1/secrets/pw?force=true")).status == 204
+
+
+async def test_secret_is_not_taken_for_unused_if_the_search_was_cut_short(
+    api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.service.secret_users.JOBS_SEARCHED_MAX", 1)
+    await api.put("/v1/secrets/pw", json={"value": VALUE})
+    for name in "abc":
+        await backend.create_job(name=name)
+    assert "possibly 2 jobs" in (await problem_of(await api.delete("/v1/secrets/pw"), 409))["detail"]

@@ -35,6 +35,7 @@ class Setup:
     address: str
     target_url: str = ""
     status: int = 500
+    reason: str | None = None
 
     async def horae(self, *arguments: str) -> Result:
         return await asyncio.to_thread(CliRunner().invoke, main, [*arguments, "--server", self.address])
@@ -50,7 +51,9 @@ class Setup:
             return [notification.tries for notification in view.notifications_until(2**47 - 1)]
 
     async def respond(self, request: web.Request) -> web.Response:
-        return web.Response(status=self.status, text=f"disk full\ntoken {request.headers.get('X-Token')}")
+        return web.Response(
+            status=self.status, reason=self.reason, text=f"disk full\ntoken {request.headers.get('X-Token')}"
+        )
 
 
 @pytest.fixture
@@ -105,6 +108,16 @@ async def test_example_alerts_every_destination_and_resolves_the_incident(
     assert (trigger["event_action"], resolve["event_action"]) == ("trigger", "resolve")
     assert trigger["dedup_key"] == resolve["dedup_key"] and trigger["routing_key"] == "PagerDutyKey0123"
     assert (await setup.client.job(job["job_id"]))["notification_failures"] == []
+
+
+async def test_error_page_is_not_quoted_by_default(setup: Setup, services: Services) -> None:
+    setup.reason = "password hunter2"
+    target = {"type": "http", "url": setup.target_url}
+    job = {"name": "a", "schedule": "@every 9h", "target": target, "max_retries": 0, "notify": {"to": [SLACK]}}
+    await setup.client.run_job((await setup.client.create_job(job))["job_id"])
+    await setup.until(lambda: services.bodies("hooks.slack.com"))
+    text = services.bodies("hooks.slack.com")[0].decode()
+    assert "HTTP 500" in text and "disk full" not in text and "hunter2" not in text
 
 
 @pytest.mark.long

@@ -45,6 +45,18 @@ def test_backoff_goes_on_growing(owned: Driver, is_released: bool) -> None:
     assert owned.run(RUN).backoffs == 1
 
 
+def test_deleted_jobs_are_indexed_by_name(owned: Driver) -> None:
+    for job_id in "AB":
+        owned.put(job_id)
+        owned.apply(c.PauseJob(now_ms=NOW_MS, job_id=job_id, expected_version=1))
+    owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
+    expected = owned.table("deleted_names")
+    clear_tables(owned, "deleted_names")
+    assert list(expected.values()) == [b"A"] and not owned.table("deleted_names")
+    convert_from(owned, 6)
+    assert owned.table("deleted_names") == expected
+
+
 def test_each_unfinished_run_says_what_it_waits_for(driver: Driver) -> None:
     driver.apply(open_session("n1", 1, slots=8, ahead=0))
     driver.apply(c.PutGroup(now_ms=NOW_MS, team="t", name="g", spec=GroupSpec(max_concurrent=2)))

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.horae.cli import Horae
+from tests.support.horae.cli import Horae, create
 from tests.support.httpapi.threaded import Server
 
 PLACE = ("default", "key")
@@ -59,3 +59,12 @@ def test_secret_table_shows_the_next_cursor(horae: Horae) -> None:
     for name in ("a", "b"):
         horae("secret", "set", name, input="hunter2")
     assert "--cursor" in horae("secret", "list", "--limit", "1", "-o", "table").stdout
+
+
+def test_secret_in_use_is_deleted_only_by_force(horae: Horae) -> None:
+    horae("secret", "set", "key", input="hunter2")
+    create(horae, "--notify-to", "${secret:key}")
+    refused = horae("secret", "delete", "key", exit_code=1).stderr
+    assert "job beat" in refused and "--force" in refused
+    horae("secret", "delete", "key", "--force")
+    assert json.loads(horae("secret", "list").stdout)["items"] == []

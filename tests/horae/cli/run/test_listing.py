@@ -1,5 +1,7 @@
 """Tests for `horae run list` across jobs."""
 
+import csv
+import io
 import json
 
 import pytest
@@ -76,3 +78,47 @@ def test_common_first_attempts_work_or_name_the_right_command(horae: Horae, runs
         "logs beat": (2, "`horae job logs`"),
     }.items():
         assert hint in horae(*command.split(), exit_code=code).stderr, command
+
+
+def test_all_pages_are_listed_as_json_and_as_csv(
+    horae: Horae, runs: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in ("support.paging", "run.spreadsheet"):
+        monkeypatch.setattr(f"horae.cli.{module}.LIMIT_MAX", 2)
+    listed = [run["run_id"] for run in json.loads(horae("run", "list", "--all").stdout)["items"]]
+    rows = list(csv.DictReader(io.StringIO(horae("run", "list", "--all", "-o", "csv").stdout)))
+    assert [row["run_id"] for row in rows] == listed and set(listed) == set(runs)
+    assert {row["state"]: row["detail"] for row in rows}["retrying"] == ERROR
+    first = horae("run", "list", "--limit", "1", "-o", "csv")
+    assert len(first.stdout.splitlines()) == 2 and "--cursor" in first.stderr
+    assert len(horae("run", "list", "--node", "n2", "-o", "csv").stdout.splitlines()) == 1
+    horae("run", "list", "--all", "--watch", exit_code=2)
+
+
+def test_csv_cells_cannot_become_formulas(horae: Horae, server: Server) -> None:
+    cells = {"=1+1": "'=1+1", "+1": "'+1", " -1": "' -1", "@a": "'@a", "\t=1": "'\t'=1", "a;=1": "a;'=1"}
+    cells |= {"\uff1d1": "'\uff1d1", "\x1b[2J": " [2J", 'a,"b"\n吉田': 'a,"b"\n吉田'}
+    job_id = create(horae, "--name", "=SUM(A1)", "--max-retries", "0")["job_id"]
+    for detail in cells:
+        server.backend.finish(server.backend.fire(job_id), outcome="failed", detail=detail)
+    rows = list(csv.DictReader(io.StringIO(horae("run", "list", "-o", "csv").stdout)))
+    assert [row["detail"] for row in reversed(rows)] == list(cells.values())
+    assert {row["job_name"] for row in rows} == {"'=SUM(A1)"}
+
+
+def test_deleted_job_is_found_by_its_name(horae: Horae, server: Server) -> None:
+    def run_and_delete(team: str) -> tuple[str, str]:
+        job_id = create(horae, "--team", team)["job_id"]
+        run_id = server.backend.finish(server.backend.fire(job_id))
+        horae("job", "delete", "beat", "--team", team)
+        return job_id, run_id
+
+    (earlier_id, _), (_, run_id) = run_and_delete("red"), run_and_delete("red")
+    found = horae("run", "list", "beat")
+    assert [run["run_id"] for run in json.loads(found.stdout)["items"]] == [run_id]
+    assert "was deleted" in found.stderr and earlier_id in found.stderr
+    assert json.loads(horae("job", "history", "beat").stdout)["items"][0]["definition"]["name"] == "beat"
+    horae("run", "list", "beat", "--team", "blue", exit_code=1)
+    run_and_delete("blue")
+    assert "(blue, red)" in horae("run", "list", "beat", exit_code=1).stderr
+    assert run_id in horae("run", "list", "beat", "--team", "red").stdout

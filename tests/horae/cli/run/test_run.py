@@ -115,7 +115,6 @@ def test_runs_of_a_deleted_job_are_found_by_job_id(horae: Horae) -> None:
     run_id = json.loads(horae("job", "run", "beat").stdout)["run_id"]
     horae("job", "delete", "beat")
     assert json.loads(horae("run", "list", job_id).stdout)["items"][0]["run_id"] == run_id
-    horae("run", "list", "beat", exit_code=1)
     horae("run", "list", "9" * 26, exit_code=1)
 
 

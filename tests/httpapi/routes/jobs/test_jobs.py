@@ -132,7 +132,8 @@ async def test_notify_settings_are_returned_with_defaults(api: TestClient) -> No
     body = await (await api.get(f"/v1/jobs/{created['job_id']}")).json()
     assert body["notify"] == {
         "on": ["dead", "recovered"],
-        "url": "https://alerts.example/x",
+        "url": "https://alerts.example/********c9dcc07e",
+        "include_output": False,
         "threshold": 2,
         "silence_s": 0.0,
         "late_s": 60.0,

@@ -59,7 +59,11 @@ async def test_secrets_are_restored_but_never_shown(api: TestClient, backend: Ba
     [first] = backend.jobs()
     await call(api, "PATCH", job, fields(2) | {"source": {"name": "files:x", "keys": ["a.yaml"]}})
     diff = await call(api, "GET", f"{job}/diff")
-    assert {one["path"] for one in diff["changes"]} == {"target.signing_secret", "notify.signing_secret", "notify.to"}
+    assert {one["path"] for one in diff["changes"]} == {
+        "target.signing_secret",
+        "notify.signing_secret",
+        "notify.to[0]",
+    }
     shown = [diff, await call(api, "POST", f"{job}:rollback"), await call(api, "GET", f"{job}/versions")]
     [last] = backend.jobs()
     assert (last.target, last.notify, last.source.name) == (first.target, first.notify, "files:x")
