@@ -772,11 +772,33 @@ class DeadRunGroupPageResponse(TypedDict):
     """Marks the moment of this read. Send it to dismiss only the runs that were dead then."""
 
 
+class DeletedJobResponse(TypedDict):
+    """A deleted job that still has a history."""
+
+    job_id: str
+    """Job ID, by which its runs and versions are listed."""
+    name: str
+    """Name of the job when it was deleted."""
+    team: str
+    """Owning team."""
+    deleted_at: str
+    """Time of the deletion."""
+
+
+class DeletedJobPageResponse(TypedDict):
+    """A page of deleted jobs."""
+
+    items: list[DeletedJobResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
+
+
 class DeliveryResultResponse(TypedDict):
     """The result of a test notification."""
 
     destination: str
-    """Webhook URL or entry of `notify.to`. Apprise URLs are masked."""
+    """Webhook URL or entry of `notify.to`. URLs are masked."""
     error: str | None
     """Reason for the failure, or null if the message was delivered."""
 
@@ -1386,6 +1408,9 @@ class Notify(TypedDict):
     """A run is late if it has not started this many seconds after its due time plus jitter."""
     overdue_s: NotRequired[timedelta | float | str | None]
     """Send `overdue` for a run that is unfinished this many seconds after its due time."""
+    include_output: NotRequired[bool]
+    """Quote the end of the log and the target's own error text, which can contain passwords or personal data. The
+    event `output` implies this."""
     signing_secret: NotRequired[str | None]
     """Key for signing requests (Standard Webhooks). Use 16 to 256 characters of text, a `whsec_` key (24 to 64
     bytes in base64), or `${secret:NAME}`. A literal key is never shown again."""
@@ -1459,7 +1484,7 @@ class NotificationFailureResponse(TypedDict):
     """The last failed delivery to a destination."""
 
     destination: str
-    """Webhook URL or entry of `notify.to`. Apprise URLs are masked."""
+    """Webhook URL or entry of `notify.to`. URLs are masked."""
     event: Literal["dead", "failed", "late", "output", "overdue", "recovered", "skipped", "unhealthy"]
     """Event of the notification."""
     run_id: str

@@ -234,6 +234,12 @@ class Client:
         """Iterate over all jobs that match the filters of `jobs`."""
         return items_of(lambda cursor: self.jobs(limit=PAGE_ITEMS_MAX, cursor=cursor, **filters))
 
+    def deleted_jobs(
+        self, name: str, *, team: str | None = None, limit: int | None = None, cursor: str | None = None
+    ) -> models.DeletedJobPageResponse:
+        """Return a page of the deleted jobs of this name that still have a history, by team and then newest first."""
+        return self._get("/v1/deleted-jobs", name=name, team=team, limit=limit, cursor=cursor)
+
     def labels(self, *, team: str | None = None) -> models.LabelListResponse:
         """Return some of the label names and values that jobs have."""
         return self._get("/v1/labels", team=team)
@@ -859,9 +865,11 @@ class Client:
         """Iterate over the metadata of all secrets."""
         return items_of(lambda cursor: self.secrets(team=team, limit=PAGE_ITEMS_MAX, cursor=cursor))
 
-    def delete_secret(self, name: str, *, team: str | None = None, version: int | None = None) -> None:
-        """Delete a secret. Attempts that refer to it fail from then on."""
-        self._delete(path_of("secrets", name), version, team=team)
+    def delete_secret(
+        self, name: str, *, team: str | None = None, version: int | None = None, force: bool = False
+    ) -> None:
+        """Delete a secret. One that is in use needs `force`, and attempts that refer to it fail from then on."""
+        self._delete(path_of("secrets", name), version, team=team, force="true" if force else None)
 
     # Cluster
 
