@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from horae.cli.support.api import CommandFailed, call, client_options
-from horae.cli.support.connection import read_secret_file
 from horae.cli.support.contexts import toml_scalar
+from horae.cli.support.member import read_secret_file
 from horae.cli.support.options import FILE
 from horae.cli.support.output import Json, fields, format_time, output_option, sanitize, show
 from node.base.wording import plural

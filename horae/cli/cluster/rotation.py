@@ -21,7 +21,8 @@ import click
 from msgspec.structs import replace
 
 from horae.cli.support.api import ClusterUnavailable, CommandFailed, call
-from horae.cli.support.connection import current_token, read_secret_file
+from horae.cli.support.connection import current_token
+from horae.cli.support.member import read_secret_file
 from horae.cli.support.output import Json, sanitize
 from node.base.access_keys import CLUSTER, CLUSTER_TOKEN_S, cluster_token, completion_key, parse_token
 from node.base.clock import SystemClock, unix_ms

@@ -18,8 +18,8 @@ def context() -> None:
     """Manage saved cluster connections.
 
     A context stores a cluster's server addresses, token file and CA file under a name. Commands connect to the first
-    of: --server, `horae --context`, HORAE_URL, HORAE_CONTEXT, the current context. If a server is unreachable, the next
-    one is tried.
+    of: --server, `horae --context`, HORAE_URL, HORAE_CONTEXT, the current context, the member in /etc/horae (with admin
+    rights, for a user who can read its secret). If a server is unreachable, the next one is tried.
 
     \b
     Example:

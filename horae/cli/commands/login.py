@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from horae.cli.support.api import UNAUTHORIZED, call, client_options, optional
-from horae.cli.support.connection import CA_VARIABLE, TOKEN_VARIABLE, current_servers, login_context, server_option
+from horae.cli.support.connection import TOKEN_VARIABLE, current_ca_file, current_servers, login_context, server_option
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_contexts
 from horae.cli.support.output import Json, fields, sanitize, show
 
@@ -81,7 +81,7 @@ def logout(server: str) -> None:
 def _new_context(server: str) -> Context:
     from horae_sdk import parse_addresses
 
-    servers, ca_file = parse_addresses(server), os.environ.get(CA_VARIABLE)
+    servers, ca_file = parse_addresses(server), current_ca_file()
     name = re.sub(r"[^A-Za-z0-9.]+", "-", servers[0].partition("://")[2].rpartition("@")[2]).strip("-.")[:55]
     while name in read_contexts(contexts_path()).known:
         name += "-2"
@@ -111,7 +111,7 @@ def whoami(server: str, output: str | None) -> None:
       horae --context prod whoami
     """
     choice = current_servers()
-    context = choice.context.name if choice and choice.context else None
+    context = choice.context.name if choice and isinstance(choice.context, Context) else None
 
     async def work(client: AsyncClient) -> Json:
         caller = await client.whoami()

@@ -6,7 +6,8 @@ from typing import Any
 import click
 
 from horae.cli.support.api import call, client_options
-from horae.cli.support.connection import read_secret_file, server_option
+from horae.cli.support.connection import server_option
+from horae.cli.support.member import read_secret_file
 from horae.cli.support.options import FILE, Duration, parse_tags, setting
 from horae.cli.support.output import Json, cell, fields, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint

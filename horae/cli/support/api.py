@@ -16,8 +16,10 @@ from horae.cli.support.connection import (
     current_tls,
     current_token,
     server_option,
+    token_renewal,
 )
 from horae.cli.support.contexts import write_cluster_id
+from horae.cli.support.member import installed_config
 from horae.cli.support.output import combined, output_option, sanitize
 from node.base.ulid import resembles_ulid
 
@@ -67,13 +69,18 @@ class ClusterUnavailable(click.ClickException):
 
 @asynccontextmanager
 async def connect(
-    server: str, token: str | None, tls: ssl.SSLContext | None, cluster_id: str = "", **options: Any
+    server: str,
+    token: str | None,
+    tls: ssl.SSLContext | None,
+    cluster_id: str = "",
+    renew: Callable[[], str] | None = None,
+    **options: Any,
 ) -> AsyncIterator[AsyncClient]:
     """Yield a client that tries each address once, because a person is waiting. Raises BadArgument."""
     from horae.cli.support.throttling import ThrottledPool
     from horae_sdk import AsyncClient, parse_addresses
 
-    async with ThrottledPool(parse_addresses(server), tls) as transport:
+    async with ThrottledPool(parse_addresses(server), tls, renew) as transport:
         yield AsyncClient(server, token=token or "", cluster_id=cluster_id, retry_s=0, transport=transport, **options)
 
 
@@ -86,12 +93,13 @@ def call[T](server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: 
 
     from horae_sdk import BadArgument, ClientError, NoQuorum, Refused, Unreachable, WrongCluster
 
+    renew = token_renewal() if token is None else None
     token, token_origin = current_token() if token is None else (token, "the cluster secret file")
     tls = current_tls()
     cluster_id, context = current_cluster_id()
 
     async def with_client() -> T:
-        async with connect(server, token, tls, cluster_id) as client:
+        async with connect(server, token, tls, cluster_id, renew) as client:
             try:
                 return await work(client)
             finally:
@@ -187,10 +195,18 @@ def _connection_hint(error: ClientError) -> str:
         return CA_HINT
     if isinstance(error, Unreachable) and error.proxied:
         return error.remedy
-    choice = current_servers()
+    choice, config = current_servers(), installed_config()
     if choice is None or choice.origin == DEFAULT_ORIGIN:
-        return "Start a local node with `horae dev`, or select a cluster with HORAE_URL or `horae context`."
-    return f"Check the addresses from {choice.origin}, or start a local node with `horae dev`."
+        select = "select a cluster with HORAE_URL or `horae context`"
+        if config is None:
+            return f"Start a local node with `horae dev`, or {select}."
+        return (
+            f"This machine has a node ({config}). If `horae cluster init` or `join` installed it, run the command as "
+            f"root. Otherwise, {select}."
+        )
+    if config is None:
+        return f"Check the addresses from {choice.origin}, or start a local node with `horae dev`."
+    return f"Check the addresses from {choice.origin}, and that the nodes are running."
 
 
 def format_rejection(rejection: Refused) -> str:

@@ -1,6 +1,7 @@
-"""Resolve server addresses, token and CA certificates from flags, the environment and contexts, in that order."""
+"""Resolve server addresses, token and CA: from flags, the environment, contexts and the local member, in that order."""
 
 import os
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -8,11 +9,10 @@ import click
 from click.core import ParameterSource
 
 from horae.cli.support.contexts import Context, contexts_path, read_cluster_id, read_contexts
+from horae.cli.support.member import Member, own_member
 
 if TYPE_CHECKING:
     import ssl
-
-    from node.base.keyring import Keyring
 
 DEFAULT_SERVER = "http://127.0.0.1:8101"
 TOKEN_VARIABLE = "HORAE_TOKEN"
@@ -29,7 +29,7 @@ class Servers(NamedTuple):
 
     servers: str
     origin: str
-    context: Context | None = None
+    context: Context | Member | None = None
 
 
 def choose_context(context: click.Context, parameter: click.Parameter, name: str | None) -> None:
@@ -61,6 +61,8 @@ def _of_context(name: str | None, source: str) -> Servers:
     path = contexts_path()
     contexts = read_contexts(path)
     if name is None and contexts.current is None:
+        if (member := own_member()) is not None:
+            return Servers(",".join(member.servers), str(member.config), member)
         return Servers(DEFAULT_SERVER, DEFAULT_ORIGIN)
     chosen = contexts.named(name or contexts.current or "")
     origin = f"context {chosen.name} in {path}" + ("" if name is None else f" (selected by {source})")
@@ -76,6 +78,12 @@ def current_servers() -> Servers | None:
 
 def login_context() -> Context | None:
     """Return the context of the running command's servers, even if a flag names them."""
+    source = _credentials()
+    return source if isinstance(source, Context) else None
+
+
+def _credentials() -> Context | Member | None:
+    """Return the source of the running command's token and CA."""
     if (choice := current_servers()) is None:
         return None
     try:
@@ -86,7 +94,7 @@ def login_context() -> Context | None:
 
 def current_cluster_id() -> tuple[str, Context | None]:
     """Return the ID of the expected cluster, or "" for any, and the context that remembers it."""
-    if cluster_id := os.environ.get("HORAE_CLUSTER_ID", "").strip():
+    if cluster_id := _variable("HORAE_CLUSTER_ID"):
         return cluster_id, None
     context = login_context()
     return read_cluster_id(context.name) if context else "", context
@@ -97,10 +105,12 @@ def current_token() -> tuple[str | None, str]:
 
     A context's token is sent only to that context's servers.
     """
-    token = os.environ.get(TOKEN_VARIABLE, "").strip()
+    token = _variable(TOKEN_VARIABLE)
     if token:
         return token, TOKEN_VARIABLE
-    if (context := login_context()) is not None and context.session:
+    if isinstance(context := _credentials(), Member):
+        return context.token(), str(context.secret_file)
+    if context is not None and context.session:
         return context.session, LOGIN_ORIGIN
     if context is None or context.token_file is None:
         return None, "nowhere"
@@ -113,19 +123,35 @@ def current_token() -> tuple[str | None, str]:
     return text or None, str(path)
 
 
+def token_renewal() -> Callable[[], str] | None:
+    """Return the function that derives the current token anew, if it is one that expires within minutes."""
+    source = None if _variable(TOKEN_VARIABLE) else _credentials()
+    return source.token if isinstance(source, Member) else None
+
+
+def _variable(name: str) -> str:
+    return os.environ.get(name, "").strip()
+
+
 server_option = click.option(
     "--server",
     envvar="HORAE_URL",
     show_envvar=True,
     callback=choose_server,
-    help=f"Comma-separated API addresses, tried in order. [default: from the context, or {DEFAULT_SERVER}]",
+    help="Comma-separated API addresses, tried in order. [default: from the context, this machine's member, or "
+    f"{DEFAULT_SERVER}]",
 )
+
+
+def current_ca_file() -> str | None:
+    """Return the configured CA file, or None for the system CAs."""
+    source = _credentials()
+    return _variable(CA_VARIABLE) or (source.ca_file if source else None)
 
 
 def current_tls() -> ssl.SSLContext | None:
     """Return a TLS context for the configured CA file, or None for the system CAs. Raises UsageError."""
-    named = None if (context := login_context()) is None else context.ca_file
-    file = os.environ.get(CA_VARIABLE, "").strip() or named
+    file = current_ca_file()
     if file is None:
         return None
     import ssl
@@ -135,13 +161,3 @@ def current_tls() -> ssl.SSLContext | None:
     except (OSError, ssl.SSLError) as error:
         reason = error.strerror if not isinstance(error, ssl.SSLError) else "no PEM certificates found"
         raise click.UsageError(f"Cannot load CA file {file}: {reason}") from None
-
-
-def read_secret_file(path: Path) -> Keyring:
-    """Read a cluster secret file. Raises UsageError."""
-    from node.base.keyring import KeyringError, read_keyring
-
-    try:
-        return read_keyring(path)
-    except KeyringError as error:
-        raise click.UsageError(str(error)) from None

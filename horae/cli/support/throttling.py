@@ -1,6 +1,8 @@
 """Wait after status 429. A bulk change can exceed a node's `requests_per_s`, and must slow down instead of failing."""
 
 import asyncio
+import ssl
+from collections.abc import Callable, Sequence
 
 import httpx
 
@@ -11,9 +13,20 @@ THROTTLED_WAIT_S = 1.0
 
 
 class ThrottledPool(AsyncPool):
-    """The SDK's pool, with retries for status 429 only. The client's `retry_s` would also wait for dead nodes."""
+    """The SDK's pool, with retries for status 429 only. The client's `retry_s` would also wait for dead nodes.
+
+    `renew` returns the token for each request, so that a command can outlast a short-lived one.
+    """
+
+    def __init__(
+        self, addresses: Sequence[str], tls: ssl.SSLContext | None = None, renew: Callable[[], str] | None = None
+    ) -> None:
+        super().__init__(addresses, tls)
+        self._renew = renew
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
+        if self._renew is not None:
+            request.headers["Authorization"] = f"Bearer {self._renew()}"
         clock = asyncio.get_running_loop().time
         deadline_s = clock() + THROTTLED_FOR_S
         while clock() < deadline_s:

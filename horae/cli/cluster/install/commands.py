@@ -5,6 +5,8 @@ from pathlib import Path
 import click
 
 from horae.cli.commands.context import NAME
+from horae.cli.support.api import CommandFailed
+from horae.cli.support.member import SYSTEM_CONFIG
 from horae.cli.support.options import Duration, NumberRange
 from horae.cli.support.output import combined
 
@@ -14,7 +16,7 @@ directory_option = click.option(
     "--dir",
     "path",
     type=click.Path(file_okay=False, path_type=Path),
-    default="/etc/horae",
+    default=str(SYSTEM_CONFIG.parent),
     show_default=True,
     help="Directory for the node's settings and keys.",
 )
@@ -134,11 +136,16 @@ def invite(path: Path, nodes: int, lifetime_s: int) -> None:
       horae cluster invite --nodes 2
     """
     from horae.cli.cluster.install import systemd
-    from horae.cli.cluster.install.directory import CONFIG
+    from horae.cli.cluster.install.directory import CONFIG, read_file
     from horae.cli.cluster.install.local_node import LocalNode
     from node.interface.joining import InviteRequest
 
     config = path.resolve() / CONFIG
+    if read_file(config) is None:
+        raise CommandFailed(
+            f"{config} does not exist. Run this command as root on a member, or give a member's directory in --dir. "
+            "An invitation needs the cluster secret, so being signed in is not enough."
+        )
     node = LocalNode(config)
     invitation = node.invite(InviteRequest(nodes=nodes, lifetime_s=lifetime_s))
     node.show(invitation, systemd=systemd.runs(config))

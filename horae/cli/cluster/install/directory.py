@@ -18,12 +18,13 @@ from horae.cli.cluster.install.address import NodeAddress
 from horae.cli.commands.serve import serve
 from horae.cli.support.api import CommandFailed
 from horae.cli.support.config_file import read_config
+from horae.cli.support.member import SYSTEM_CONFIG
 from horae.server.joining import REQUEST_NAME
 from horae.server.settings import OWN_CERTIFICATE_NAME
 from node.base.files import write_private
 
 CONFIG, SECRET, CA, CA_KEY, TOKEN = "horae.toml", "secret", "ca.pem", "ca.key", "admin.token"
-SYSTEM_DIRECTORY = Path("/etc/horae")
+SYSTEM_DIRECTORY = SYSTEM_CONFIG.parent
 SYSTEM_DATA_DIR = Path("/var/lib/horae/data")
 
 _HEADER = "# To list all settings, run: horae serve --config horae.toml --print-config\n"

@@ -26,8 +26,8 @@ from horae.cli.cluster.install.directory import (
 from horae.cli.cluster.install.local_node import LocalNode
 from horae.cli.cluster.install.systemd import LOG_COMMAND, Service
 from horae.cli.support.api import CommandFailed
-from horae.cli.support.connection import read_secret_file
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_cluster_id, write_contexts
+from horae.cli.support.member import read_secret_file
 from horae.server.authority import CertificateAuthority
 from node.base.keyring import Keyring
 from node.interface.joining import LIFETIME_S_DEFAULT, Invitation, InviteRequest

@@ -10,11 +10,11 @@ import click
 import httpx
 import msgspec
 
-from horae.cli.cluster.install.directory import file_errors
+from horae.cli.cluster.install.directory import SYSTEM_DIRECTORY, file_errors
 from horae.cli.cluster.install.join_token import JoinToken
 from horae.cli.commands.serve import read_settings
 from horae.cli.support.api import ClusterUnavailable, CommandFailed, format_rejection
-from horae.cli.support.connection import read_secret_file
+from horae.cli.support.member import read_secret_file
 from horae.cli.support.output import format_time, sanitize
 from horae.server.authority import fingerprint
 from horae.server.bind_policy import is_wildcard
@@ -68,6 +68,7 @@ class LocalNode:
     def __init__(self, config: Path) -> None:
         with file_errors():
             config.open("rb").close()
+        self._directory = config.parent
         self.settings = settings = read_settings(config)
         if settings.tls_ca is None or settings.tls_ca_key is None:
             raise CommandFailed(f"{config} has no tls_ca_key, so its node admits none. See docs/runbooks/members.md.")
@@ -129,8 +130,8 @@ class LocalNode:
         machines = "one more machine" if invitation.nodes == 1 else f"each of {invitation.nodes} more machines"
         click.echo(f"Run this on {machines} before {format_time(invitation.expires_at)}:\n", err=True)
         click.echo(shlex.join(words + ["--systemd"] * systemd))
-        click.echo(
-            f"\nKeep it private: it obtains the cluster's keys. To withdraw it, run `horae token revoke "
-            f"{invitation.token_id}`.",
-            err=True,
-        )
+        where = "signed in as an admin"
+        if self._directory == SYSTEM_DIRECTORY:
+            where = f"as root on a member, or {where}"
+        click.echo("\nKeep it private: it obtains the cluster's keys.", err=True)
+        click.echo(f"To withdraw it, run `horae token revoke {invitation.token_id}` {where}.", err=True)

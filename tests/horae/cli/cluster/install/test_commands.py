@@ -212,3 +212,7 @@ def test_join_overwrites_neither_data_nor_another_clusters_keys(name: str, tmp_p
 
 def test_incomplete_token_is_refused_without_being_quoted() -> None:
     assert API_TOKEN not in cluster("join", "127.0.0.1:1", "--token", f"{API_TOKEN}:12ab", exit_code=2)
+
+
+def test_invite_on_another_machine_says_where_to_run_it() -> None:
+    assert "on a member" in cluster("invite", exit_code=1)
