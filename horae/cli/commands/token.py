@@ -7,7 +7,7 @@ import click
 
 from horae.cli.support.api import call, client_options
 from horae.cli.support.connection import server_option
-from horae.cli.support.member import read_secret_file
+from horae.cli.support.member import SYSTEM_CONFIG, bootstrap_token, own_secret_file
 from horae.cli.support.options import FILE, Duration, parse_tags, setting
 from horae.cli.support.output import Json, cell, fields, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
@@ -112,11 +112,10 @@ def revoke(server: str, token_id: str | None, owner: str | None) -> None:
 @token.command()
 @setting(
     "--cluster-secret-file",
-    required=True,
     type=FILE,
-    help="File with the cluster secret, as passed to `horae serve`.",
+    help=f"File with the cluster secret, as passed to `horae serve`. [default: the one that {SYSTEM_CONFIG} names]",
 )
-def bootstrap(cluster_secret_file: Path) -> None:
+def bootstrap(cluster_secret_file: Path | None) -> None:
     """Print an admin token that is valid for five minutes.
 
     Use it to create the first token or to recover access. It is derived from the cluster secret without contacting a
@@ -124,12 +123,12 @@ def bootstrap(cluster_secret_file: Path) -> None:
 
     \b
     Example:
-      HORAE_TOKEN=$(horae token bootstrap --cluster-secret-file secret) horae token create root --role admin
+      HORAE_TOKEN=$(horae token bootstrap) horae token create root --role admin
     """
-    from node.base.access_keys import CLUSTER_TOKEN_S, cluster_token
-
-    secret = read_secret_file(cluster_secret_file).cluster_secret.primary
-    click.echo(cluster_token(secret, SystemClock().wall_ms() // 1000 + CLUSTER_TOKEN_S))
+    secret_file = cluster_secret_file or own_secret_file()
+    if secret_file is None:
+        raise click.UsageError(f"Pass --cluster-secret-file, or run this as root on a member that has {SYSTEM_CONFIG}.")
+    click.echo(bootstrap_token(secret_file))
 
 
 def _table(page: Json) -> str:

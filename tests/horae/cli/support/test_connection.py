@@ -164,3 +164,14 @@ def test_dev_node_is_suggested_only_on_a_machine_without_a_node(config: Path, ca
     for output in (stopped, without_secret, horae(*REVOKE, exit_code=3)):
         assert str(config) in output and "horae dev" not in output
     assert "horae dev" not in horae(*REVOKE, "--server", down, exit_code=3)
+
+
+def test_bootstrap_defaults_to_the_secret_of_the_machines_node(config: Path) -> None:
+    assert "--cluster-secret-file" in horae("token", "bootstrap", exit_code=2)
+    config.write_text('cluster_secret_file = "keys"')
+    config.with_name("keys").write_bytes(SECRET)
+    assert is_bootstrap(horae("token", "bootstrap").strip())
+    config.with_name("other").write_bytes(b"o" * 32)
+    assert not is_bootstrap(
+        horae("token", "bootstrap", HORAE_CLUSTER_SECRET_FILE=str(config.with_name("other"))).strip()
+    )
