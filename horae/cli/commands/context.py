@@ -21,6 +21,9 @@ def context() -> None:
     of: --server, `horae --context`, HORAE_URL, HORAE_CONTEXT, the current context, the member in /etc/horae (with admin
     rights, for a user who can read its secret). If a server is unreachable, the next one is tried.
 
+    Addresses from --server or HORAE_URL get a context's token if the context lists them, or if its CA file verifies
+    their certificates.
+
     \b
     Example:
       horae context set prod --server http://10.0.0.1:8101,http://10.0.0.2:8101 && horae context use prod

@@ -11,7 +11,14 @@ from typing import TYPE_CHECKING
 import click
 
 from horae.cli.support.api import UNAUTHORIZED, call, client_options, optional
-from horae.cli.support.connection import TOKEN_VARIABLE, current_ca_file, current_servers, login_context, server_option
+from horae.cli.support.connection import (
+    TOKEN_VARIABLE,
+    current_ca_file,
+    current_servers,
+    login_context,
+    server_option,
+    start_signing_in,
+)
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_contexts
 from horae.cli.support.output import Json, fields, sanitize, show
 
@@ -32,6 +39,7 @@ def login(server: str) -> None:
       horae login --server https://horae.example.com
       horae --context prod login
     """
+    start_signing_in()
     started = call(server, lambda client: client.start_login(), token="")
     context = login_context() or _new_context(server)
     click.echo(f"Open this link in a browser and sign in:\n\n  {sanitize(started['url'])}\n", err=True)

@@ -22,6 +22,7 @@ LOGIN_ORIGIN = "`horae login`"
 DEFAULT_ORIGIN = "the default"
 _FLAG = "horae.context"
 _CHOICE = "horae.choice"
+_SIGNING_IN = "horae.signing_in"
 
 
 class Servers(NamedTuple):
@@ -87,9 +88,39 @@ def _credentials() -> Context | Member | None:
     if (choice := current_servers()) is None:
         return None
     try:
-        return choice.context or read_contexts(contexts_path()).serving(choice.servers, selected_context_name())
+        return choice.context or _credentials_for(choice.servers)
     except click.UsageError:
         return None  # --server must work while the contexts file is invalid.
+
+
+def _credentials_for(servers: str) -> Context | Member | None:
+    """Return the source that lists these addresses, or whose own CA will verify those that it does not list."""
+    contexts = read_contexts(contexts_path())
+    if (listing := contexts.serving(servers, selected_context_name())) is not None:
+        return listing
+    addresses = {one.strip().rstrip("/") for one in servers.split(",")} - {""}
+    name, member = selected_context_name() or contexts.current, own_member()
+    default = member if name is None else contexts.known.get(name)
+    sources = [source for source in (default, *contexts.known.values(), member) if source is not None]
+    candidates = [source for source in sources if not addresses.isdisjoint(source.servers)]
+    # Whoever brings a token or signs in may mean another cluster, which the default's CA would reject.
+    is_own_identity = _variable(TOKEN_VARIABLE) or click.get_current_context().meta.get(_SIGNING_IN)
+    if default is not None and not is_own_identity:
+        candidates.append(default)
+    return next((source for source in candidates if _verifies(source, addresses - set(source.servers))), None)
+
+
+def _verifies(source: Context | Member, addresses: set[str]) -> bool:
+    """Return whether a request reaches these addresses only after the source's own CA has verified them."""
+    if source.ca_file is None or not all(address.startswith("https://") for address in addresses):
+        return False
+    used = _variable(CA_VARIABLE) or source.ca_file
+    return Path(used).expanduser().resolve() == Path(source.ca_file).expanduser().resolve()
+
+
+def start_signing_in() -> None:
+    """Make the running command treat servers that no context lists as a new cluster."""
+    click.get_current_context().meta[_SIGNING_IN] = True
 
 
 def current_cluster_id() -> tuple[str, Context | None]:
@@ -103,7 +134,7 @@ def current_cluster_id() -> tuple[str, Context | None]:
 def current_token() -> tuple[str | None, str]:
     """Return the API token and its source. Raises UsageError if the token file is unreadable.
 
-    A context's token is sent only to that context's servers.
+    A context's token is sent only to that context's servers, and to those that its own CA file verifies.
     """
     token = _variable(TOKEN_VARIABLE)
     if token:

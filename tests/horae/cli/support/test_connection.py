@@ -175,3 +175,71 @@ def test_bootstrap_defaults_to_the_secret_of_the_machines_node(config: Path) -> 
     assert not is_bootstrap(
         horae("token", "bootstrap", HORAE_CLUSTER_SECRET_FILE=str(config.with_name("other"))).strip()
     )
+
+
+@pytest.mark.parametrize("has_context", [True, False])
+def test_token_reaches_unlisted_servers_that_its_own_ca_verifies(
+    has_context: bool, config: Path, ca: Authority, start: Start, down: str
+) -> None:
+    listed, unlisted = f"https://{down}", start(ca)
+    if has_context:
+        sign_in(config.parent, listed, ca.file)
+    else:
+        install_member(config, listed)
+    horae(*REVOKE, "--server", f"{listed},{unlisted.url}")
+    horae(*REVOKE, "--server", unlisted.url)
+    horae(*REVOKE, HORAE_URL=unlisted.url, HORAE_CACERT=str(ca.file))
+    horae(*REVOKE, "--server", f"{listed},{unlisted.url}", HORAE_TOKEN="given")
+    *own, given = unlisted.tokens
+    assert (len(own), given) == (3, "given")
+    assert all(token == "token-of-prod" if has_context else is_bootstrap(token) for token in own)
+
+
+def test_context_that_lists_one_of_the_servers_precedes_the_current_one(
+    tmp_path: Path, ca: Authority, start: Start, down: str
+) -> None:
+    listed, unlisted = start(ca), start(ca)
+    sign_in(tmp_path, f"https://{down}", ca.file)
+    sign_in(tmp_path, listed.url, ca.file, "staging")
+    horae(*REVOKE, "--server", f"{unlisted.url},{listed.url}")
+    assert unlisted.tokens == ["token-of-staging"]
+
+
+def trust(authority: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the authority one of the system's CAs."""
+    monkeypatch.setattr("horae_sdk._requests.system_cas", lambda: ssl.create_default_context(cafile=authority.file))
+
+
+def test_token_reaches_no_server_that_its_own_ca_has_not_verified(
+    tmp_path: Path, ca: Authority, start: Start, down: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    other_ca = Authority(tmp_path, "other")
+    listed, stranger, plain = f"https://{down}", start(other_ca), start(None)
+    sign_in(tmp_path, listed, ca.file)
+    for others in ("", f",{listed}"):
+        horae(*REVOKE, "--server", stranger.url + others, exit_code=3)
+        horae(*REVOKE, "--server", stranger.url + others, HORAE_CACERT=str(other_ca.file))
+        horae(*REVOKE, "--server", plain.url + others)
+    horae("context", "set", "prod", "--ca-file", "")
+    trust(other_ca, monkeypatch)
+    horae(*REVOKE, "--server", f"{stranger.url},{listed}")
+    assert (stranger.tokens, plain.tokens) == ([""] * 3, [""] * 2)
+
+
+def test_current_contexts_ca_does_not_hide_a_cluster_with_a_system_ca(
+    tmp_path: Path, ca: Authority, start: Start, down: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    public_ca = Authority(tmp_path, "public")
+    trust(public_ca, monkeypatch)
+    public = start(public_ca)
+    sign_in(tmp_path, f"https://{down}", ca.file)
+    horae(*REVOKE, "--server", public.url, HORAE_TOKEN="given")
+    result = CliRunner().invoke(main, ["login", "--server", public.url], input="code", catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    horae(*REVOKE, "--server", public.url)
+    assert public.tokens == ["given", "", "", "session"]
+
+
+def test_remedy_for_an_unknown_ca_starts_with_the_ca(ca: Authority, start: Start) -> None:
+    [finding] = json.loads(horae("doctor", "--server", start(ca).url, exit_code=3))["findings"]
+    assert "HORAE_CACERT" in finding["remedy"].partition(". ")[0]
