@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from horae_sdk import AsyncClient
 
 POLL_S = 0.25
+STARTING_S = 15.0
+"""Time for a node that has just been started to connect to the cluster."""
 
 
 @click.command()
@@ -46,7 +48,8 @@ def add(node: str, server: str, output: str | None, raft: str) -> None:
 
     `horae cluster join` does this by itself. Otherwise, first start NODE with an empty data directory and with --peers
     listing the current members and itself, and wait until it is ready. For a member that has moved, this records its
-    new address. To add capacity without adding a voter, use `horae worker` instead.
+    new address. The command waits up to 15 s for NODE to connect. To add capacity without adding a voter, use `horae
+    worker` instead.
 
     \b
     Example:
@@ -75,6 +78,8 @@ def _change_member(node: str, raft: str | None, server: str, output: str | None)
     """Add a member at `raft` or else remove it, and do the same in the contexts."""
 
     async def work(client: AsyncClient) -> tuple[dict[str, str], Json]:
+        if raft is not None:
+            await _wait_connected(client, node, raft)
         status = await optional(client.cluster(consistency="local"))  # Afterwards, it may lack the node.
         scheme, nodes = client.address.partition(":")[0], status["nodes"] if status else []
         change = client.remove_member(node) if raft is None else client.add_member(node, raft=raft)
@@ -90,6 +95,27 @@ def _change_member(node: str, raft: str | None, server: str, output: str | None)
             replace_servers(members, removed=[urls[node]])
     except click.UsageError as error:
         click.echo(f"Warning: the contexts were not updated: {error.message}", err=True)
+
+
+async def _wait_connected(client: AsyncClient, node: str, raft: str) -> None:
+    """Wait up to STARTING_S until the cluster knows the node at `raft`. If it does not, the request says why."""
+    import asyncio
+
+    async def is_awaited() -> bool:
+        status = await optional(client.cluster(consistency="local"))
+        if status is None:
+            return False
+        there = [one for one in status["nodes"] if (one["node"], one["raft"]) == (node, raft)]
+        # For a member at its recorded address, the request is a repeat, which succeeds even while the node is down.
+        return not any(one["live"] or one["role"] != "learner" for one in there)
+
+    if not await is_awaited():
+        return
+    click.echo(f"waiting up to {STARTING_S:g} s for node {node} to connect from {raft}", err=True)
+    clock = asyncio.get_running_loop().time
+    deadline_s = clock() + STARTING_S
+    while clock() < deadline_s and await is_awaited():  # noqa: ASYNC110
+        await asyncio.sleep(POLL_S)
 
 
 def _members(response: Json) -> str:

@@ -59,8 +59,8 @@ async def test_cluster_survives_a_wiped_founder_a_move_and_a_removal(site: Site)
     await site.kill("0.3")
     await site.run("mv 0.3 0.5; sed -i s/10.0.0.3:/10.0.0.5:/g 0.5/horae.toml")
     site.serve("0.5")
+    await site.run(block("members.md", "10.0.0.5:7101"))  # It waits for the node.
     assert await site.ready("0.5") == founded
-    await site.run(block("members.md", "10.0.0.5:7101"))
     await site.kill(FIRST, "0.2")
     site.serve("0.2")
     await site.ready("0.2", "0.5")

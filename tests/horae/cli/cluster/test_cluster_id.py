@@ -1,6 +1,7 @@
 """The CLI and the SDK stay with one cluster, and a context follows its members."""
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -93,3 +94,29 @@ def test_contexts_that_list_the_members_follow_removals_and_additions(node: Serv
     assert servers() == [(n1,), (n1,), (balancer,)]
     run("cluster", "add", "n2", "--raft", "127.0.0.1:7101")
     assert servers() == [(n1, n2), (n1, n2), (balancer,)]
+
+
+def test_add_waits_for_a_moved_node_and_the_context_gets_its_new_address(
+    node: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    moved = node.backend.add_peer("n2")
+    node.backend.open_session(node.address.removeprefix("http://"))
+    moved.open_session("127.0.0.2:1", "127.0.0.2:2")
+    moved.expire_session()
+    run("context", "set", "prod", "--server", node.address)
+    add = ("cluster", "add", "n2", "--raft", "127.0.0.5:2")
+    with monkeypatch.context() as patch:
+        patch.setattr("horae.cli.cluster.nodes.STARTING_S", 0)
+        assert "not running" in run(*add, exit_code=1)
+    assert "waiting" not in run("cluster", "add", "n2", "--raft", "127.0.0.2:2")
+
+    polls = count()
+
+    async def connect_at_third_poll(status: Callable[..., Awaitable[Any]], **options: Any) -> Any:
+        if next(polls) == 2:
+            moved.open_session("127.0.0.5:1", "127.0.0.5:2")
+        return await status(**options)
+
+    node.backend.intercept("cluster.status", connect_at_third_poll)
+    run(*add)
+    assert "http://127.0.0.5:1" in read_contexts(contexts_path()).known["prod"].servers
