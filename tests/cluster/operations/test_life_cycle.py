@@ -83,6 +83,7 @@ async def test_join_line_replaces_a_lost_machine_at_its_address_or_elsewhere(sit
         await site.wipe(machine)
         shutil.rmtree(site.root / machine)
         await site.run(f"until horae cluster status -o table | grep -qE '^{node} +[a-z]+ +no'; do sleep 0.5; done")
+        await site.run(f"horae cluster purge {node}")
 
     await lose(FIRST, "n1")
     assert "for node n1" in await site.join(line, FIRST)
