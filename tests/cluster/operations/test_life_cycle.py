@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import shlex
 import shutil
 import ssl
@@ -108,9 +109,11 @@ async def test_restore_on_every_member_and_recovery_keep_all_members(site: Site)
 
     await site.wipe(FIRST, "0.2")
     await site.kill("0.3")
-    await site.run("horae cluster recover --data-dir 0.3/data; horae context accept-cluster")
+    await site.run("horae cluster recover --data-dir 0.3/data")
     site.serve("0.3")
-    line = await site.invite("0.3", "--nodes 2")
+    await site.run(block("recover.md", "accept-cluster"))
+    [flags] = re.findall(r"`horae cluster invite (.*?)`", (ROOT / "docs/runbooks/recover.md").read_text())
+    line = await site.invite("0.3", flags)
     for machine in (FIRST, "0.2"):
         await site.run(f"{line} --dir {machine}")
         site.serve(machine)

@@ -29,7 +29,7 @@ async def test_recover_runbook(cluster: LocalCluster, api: Api, sink: Sink, tmp_
     page = page.replace("/var/lib/horae/data", str(cluster.places[survivor].data_dir))
     for number, name in enumerate(lost, 2):
         page = page.replace(f"n{number} --raft 10.0.0.{number}:7101", f"{name} --raft {cluster.places[name].raft}")
-    dry_run, recover, add, resume = (text for _, text in docs_shell.BLOCKS.findall(page))
+    dry_run, recover, accept, add, resume = (text for _, text in docs_shell.BLOCKS.findall(page))
     url = cluster.urls[survivor]
     old_id = (await api.call("GET", "/v1/cluster"))["cluster_id"]
     ticking = {"schedule": "@every 1s", "target": http_target(sink.url), "misfire_policy": "catch_up"}
@@ -58,7 +58,7 @@ async def test_recover_runbook(cluster: LocalCluster, api: Api, sink: Sink, tmp_
     shutil.rmtree(cluster.places[lost[1]].data_dir)
     cluster.start(lost[1], flags=["--bootstrap"])
     await cluster.wait_ready(lost[1])
-    await docs_shell.run(f"set -e\n{add}", tmp_path, url)
+    await docs_shell.run(f"set -e\n{accept}{add}", tmp_path, url)
     assert len(sink.requests) == calls_before, "a recovered cluster is paused"
     assert "beat-0" in await docs_shell.run(resume, tmp_path, url)
     resumed_s = int(time.time())
