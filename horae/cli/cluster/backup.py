@@ -179,9 +179,10 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
 
     FILE is a path or an s3:// address. A folder or an S3 prefix stands for the newest scheduled backup in it.
 
-    Stop all nodes, restore the same FILE for every member, then start them with
-    `horae serve`. Before the first start, every node needs the cluster secret file from the time of the backup. The new
-    cluster starts paused. A member that is restored with --no-history fetches the history files from the others.
+    Stop all nodes, restore the same FILE for every member, then start them with `horae serve`. On new machines, restore
+    only the first, and run `horae cluster init --from` there. Before the first start, every node needs the cluster
+    secret file from the time of the backup. The new cluster starts paused. A member that is restored with --no-history
+    fetches the history files from the others.
 
     To replace one node of a running cluster, do not restore: start it with an empty data directory and it catches up
     from the others.
@@ -204,9 +205,13 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
         f"Restored {data_dir} as of {format_time(header.created_at)}. Next:\n"
         f"  1. Check that the node's data_dir setting is {data_dir.resolve()}.\n"
         f"  2. Before the node first starts, give it the backup's cluster secret file{with_keys}.\n"
-        "  3. Repeat for the other members, and start them all. On a new machine, run `horae cluster init --from`.\n"
+        "  3. Start the members in one of two ways:\n"
+        "     - On new machines, run `horae cluster init HOST --from SAVED_DIR` here, and join the others.\n"
+        "     - Otherwise, restore the same backup on every member, list all members in each one's `peers`, and start\n"
+        "       them all.\n"
         "  4. Run `horae context accept-cluster`, and restart the workers and applications.\n"
-        f"  5. Run `horae cluster resume --dry-run`.{_describe_settings(header)}"
+        "  5. Run `horae cluster resume --dry-run`, then `horae cluster resume`. Until then, no job runs."
+        f"{_describe_settings(header)}"
     )
     show(summary | {"encryption_keys": keys, "file": file, "settings": header.settings}, output, lambda _: text)
 

@@ -96,8 +96,8 @@ def found_restored(
     if directory.read(CA_KEY) is None:
         _write_authority(directory)
         _warn(f"{saved} has no {CA_KEY}, so clients and workers need the new {directory.path / CA}")
-    if directory.setting("backup_store") is None:
-        _warn("no backup_store was copied; add the settings that `horae cluster verify-backup` lists")
+    if read_file(saved / CONFIG) is None:
+        _warn(f"{saved} has no {CONFIG}, so no settings were copied; add any that `horae cluster restore` listed")
     _configure(directory, address)
     node = LocalNode(directory.save())
     if directory.read(TOKEN) is None:

@@ -32,3 +32,13 @@ def test_folder_stands_for_its_newest_backup_unless_several_clusters_use_it(tmp_
     other.write_bytes(newest.read_bytes())
     code, output = verify()
     assert code == 1 and str(newest) in output and str(other) in output
+
+
+def test_restore_prints_every_step_up_to_the_resume(tmp_path: Path) -> None:
+    file = str(tmp_path / "horae.backup")
+    with serve_in_thread() as server:
+        CliRunner().invoke(main, ["cluster", "backup", file, "--server", server.address])
+    result = CliRunner().invoke(main, ["cluster", "restore", file, "--data-dir", str(tmp_path / "data"), "-o", "table"])
+    steps = ("--from", "`peers`", "accept-cluster", "resume --dry-run`", "`horae cluster resume`")
+    positions = [result.stdout.index(step) for step in steps]
+    assert positions == sorted(positions)

@@ -145,8 +145,13 @@ def test_init_from_saved_keys_needs_a_restored_backup_that_they_fit(free: str) -
 
     write("saved/secret", CLUSTER_SECRET.decode())
     output = cluster("init", free, "--from", "saved", exit_code=0)
-    assert all(lost in output for lost in ("backup_store", "ca.key", "admin.token"))
+    assert all(lost in output for lost in ("no horae.toml", "ca.key", "admin.token"))
     assert not read_settings(Path("node/horae.toml")).bootstrap
+
+    Path("node/secret").unlink()
+    write("saved/horae.toml", "keep_days = 7")
+    output = cluster("init", free, "--from", "saved", exit_code=0)
+    assert "no horae.toml" not in output and "backup_store" not in output
 
 
 def test_configuration_keeps_the_operators_settings_and_comments() -> None:
