@@ -334,6 +334,7 @@ def token(record: Token, owner: str | None) -> Json:
         responses.TokenResponse,
         record,
         owner=owner,
+        joins_left=record.joins_max - len(record.joined) if record.role == "join" else None,
         role=max(record.roles.values(), key=ROLES.index) if record.roles else record.role,
     )
 

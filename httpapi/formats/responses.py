@@ -579,6 +579,7 @@ class TokenResponse(ResponseBody, frozen=True, kw_only=True):
     ]
     created_at: CreatedAt
     expires_at: Annotated[Instant | None, field_doc(TokenRequest, "expires_at")]
+    joins_left: Annotated[int | None, doc("For a join token, the number of further machines that it admits.")]
 
 
 class TokenCreatedResponse(TokenResponse, frozen=True, kw_only=True):

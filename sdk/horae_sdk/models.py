@@ -2659,6 +2659,8 @@ class TokenResponse(TypedDict):
     """Creation time."""
     expires_at: str | None
     """Token expiry time, or null if it never expires."""
+    joins_left: int | None
+    """For a join token, the number of further machines that it admits."""
 
 
 class RevokedTokensResponse(TypedDict):
@@ -2952,6 +2954,8 @@ class TokenCreatedResponse(TypedDict):
     """Creation time."""
     expires_at: str | None
     """Token expiry time, or null if it never expires."""
+    joins_left: int | None
+    """For a join token, the number of further machines that it admits."""
     token: str
     """The value to send as `Authorization: Bearer`. It is shown only once."""
 

@@ -139,7 +139,7 @@ def _table(page: Json) -> str:
             item["name"],
             role,
             "all" if team == "*" else team,
-            item["expires_at"] or "never",
+            "used up" if item.get("joins_left") == 0 else item["expires_at"] or "never",
             item["owner"],
         ]
         for item in page["items"]

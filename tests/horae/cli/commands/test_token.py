@@ -5,7 +5,11 @@ from pathlib import Path
 
 from node.base.access_keys import is_cluster_token
 from node.base.clock import SystemClock
+from statemachine.model.records import Token
+from statemachine.protocol.commands import CreateToken, UseJoinToken
 from tests.support.horae.cli import Horae
+from tests.support.httpapi.backend import NOW_MS
+from tests.support.httpapi.threaded import Server
 
 
 def test_token_is_created_listed_and_revoked(horae: Horae) -> None:
@@ -36,3 +40,11 @@ def test_bootstrap_derives_a_token_without_a_node(horae: Horae, tmp_path: Path) 
     assert is_cluster_token(b"s" * 32, text, SystemClock().wall_ms() / 1000)
     missing = horae("token", "bootstrap", "--cluster-secret-file", str(tmp_path / "none"), exit_code=2)
     assert "cluster secret file" in missing.stderr
+
+
+def test_used_up_join_token_is_marked(horae: Horae, server: Server) -> None:
+    token = Token(token_id="j", name="join-j", role="join", digest=bytes(32), expires_ms=NOW_MS + 1000, joins_max=1)
+    server.backend.apply(CreateToken(now_ms=NOW_MS, token=token))
+    assert "used up" not in horae("token", "list", "-o", "table").stdout
+    server.backend.apply(UseJoinToken(now_ms=NOW_MS, token_id="j", node="n2", raft="b:1", machine="m" * 64))
+    assert "used up" in horae("token", "list", "-o", "table").stdout

@@ -127,3 +127,16 @@ async def test_invalid_request_does_not_spend_the_token(api: TestClient, fields:
     invitation = await invite(api)
     assert (await join(api, invitation, **fields))[0] == 422
     assert (await join(api, invitation))[0] == 200
+
+
+async def test_token_list_counts_the_joins_that_are_left(api: TestClient) -> None:
+    async def joins_left() -> list[int | None]:
+        return [one["joins_left"] for one in (await (await api.get("/v1/tokens", headers=MEMBER)).json())["items"]]
+
+    invitation = await invite(api, nodes=2)
+    assert await joins_left() == [2]
+    for _ in range(2):  # A repeated request is not another machine.
+        await join(api, invitation, machine="m" * 32)
+        assert await joins_left() == [1]
+    await join(api, invitation, "c:1")
+    assert await joins_left() == [0]
