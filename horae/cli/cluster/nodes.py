@@ -101,10 +101,14 @@ async def _wait_connected(client: AsyncClient, node: str, raft: str) -> None:
     """Wait up to STARTING_S until the cluster knows the node at `raft`. If it does not, the request says why."""
     import asyncio
 
+    from horae_sdk import ClientError, NoQuorum, Unreachable
+
     async def is_awaited() -> bool:
-        status = await optional(client.cluster(consistency="local"))
-        if status is None:
-            return False
+        try:
+            status = await client.cluster(consistency="linearizable")
+        except ClientError as error:
+            # On the node's own machine, the CLI asks the very node that is starting.
+            return isinstance(error, NoQuorum) or (isinstance(error, Unreachable) and not error.certificate_rejected)
         there = [one for one in status["nodes"] if (one["node"], one["raft"]) == (node, raft)]
         # For a member at its recorded address, the request is a repeat, which succeeds even while the node is down.
         return not any(one["live"] or one["role"] != "learner" for one in there)

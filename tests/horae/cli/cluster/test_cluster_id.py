@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from horae.cli.main import main
 from horae.cli.support.contexts import contexts_path, read_contexts
 from horae_sdk import Client, NoQuorum, WrongCluster
+from node.interface.errors import Unavailable
 from tests.support.httpapi.threaded import Server, serve_in_thread
 
 JOB: Any = {"name": "beat", "schedule": "@every 5s", "target": {"type": "noop"}}
@@ -112,11 +113,14 @@ def test_add_waits_for_a_moved_node_and_the_context_gets_its_new_address(
 
     polls = count()
 
-    async def connect_at_third_poll(status: Callable[..., Awaitable[Any]], **options: Any) -> Any:
-        if next(polls) == 2:
+    async def connect_later(status: Callable[..., Awaitable[Any]], **options: Any) -> Any:
+        poll = next(polls)
+        if poll == 0:
+            raise Unavailable("The node that responds is starting too.")
+        if poll == 3:
             moved.open_session("127.0.0.5:1", "127.0.0.5:2")
         return await status(**options)
 
-    node.backend.intercept("cluster.status", connect_at_third_poll)
+    node.backend.intercept("cluster.status", connect_later)
     run(*add)
     assert "http://127.0.0.5:1" in read_contexts(contexts_path()).known["prod"].servers
