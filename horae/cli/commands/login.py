@@ -14,7 +14,6 @@ from horae.cli.support.api import UNAUTHORIZED, call, client_options, optional
 from horae.cli.support.connection import (
     TOKEN_VARIABLE,
     current_ca_file,
-    current_servers,
     login_context,
     server_option,
     start_signing_in,
@@ -118,12 +117,11 @@ def whoami(server: str, output: str | None) -> None:
       horae whoami
       horae --context prod whoami
     """
-    choice = current_servers()
-    context = choice.context.name if choice and isinstance(choice.context, Context) else None
+    context = login_context()
 
     async def work(client: AsyncClient) -> Json:
         caller = await client.whoami()
-        return {"server": client.address, "context": context, **caller}
+        return {"server": client.address, "context": context.name if context else None, **caller}
 
     show(call(server, work), output, _fields)
 

@@ -199,7 +199,7 @@ def _remedy_for(error: ClientError) -> str:
     from horae_sdk import NoQuorum, Refused, Unreachable
 
     if isinstance(error, Unreachable) and error.certificate_rejected:
-        return f"{CA_HINT} If it has expired or names another host, renew it."
+        return f"{CA_HINT} Renew a certificate that has expired or names another host."
     if isinstance(error, Unreachable) and error.connected:
         return HUNG_HINT
     if isinstance(error, Unreachable) and error.proxied:

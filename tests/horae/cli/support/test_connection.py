@@ -203,6 +203,7 @@ def test_context_that_lists_one_of_the_servers_precedes_the_current_one(
     sign_in(tmp_path, listed.url, ca.file, "staging")
     horae(*REVOKE, "--server", f"{unlisted.url},{listed.url}")
     assert unlisted.tokens == ["token-of-staging"]
+    assert json.loads(horae("whoami", "--server", unlisted.url))["context"] == "prod"
 
 
 def trust(authority: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
