@@ -10,7 +10,9 @@ from itertools import chain, islice
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import Run, RunKind
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U64, is_backfill_id, node_scopes_prefix, overlap_scope, parent_id_of
+from statemachine.store.tables import Tables
 
 MARKS_CHECKED = 2
 """Marks that are checked for a forgotten node whenever one is added. With two, they are removed faster than added."""
@@ -41,6 +43,18 @@ def record_success(ctx: ApplyContext, run: Run) -> None:
     ctx.transaction.put(overlap_scope(run).encode(), value, db=ctx.tables.success_marks)
 
 
+def start_mark(ctx: ApplyContext, job_id: str, mark_ms: int) -> None:
+    """Give a new job the mark that it had reached elsewhere."""
+    ctx.transaction.put(job_id.encode(), U64.pack(mark_ms), db=ctx.tables.success_marks)
+
+
+def read_mark_ms(transaction: Transaction, tables: Tables, scope: str) -> int | None:
+    """Return the mark of a job or of one of its nodes."""
+    value = transaction.get(scope.encode(), db=tables.success_marks)
+    mark_ms: int | None = None if value is None else U64.unpack_from(value)[0]
+    return mark_ms
+
+
 def forget_successes(ctx: ApplyContext, job_id: str) -> None:
     """Delete the marks of a job that was deleted or no longer uses them."""
     marks = ctx.tables.success_marks
@@ -50,8 +64,7 @@ def forget_successes(ctx: ApplyContext, job_id: str) -> None:
 
 def _mark_ms(ctx: ApplyContext, run: Run) -> int:
     """Return the mark, or 0. A mark in the future comes from a wrong clock, and covers data that did not exist yet."""
-    value = ctx.transaction.get(overlap_scope(run).encode(), db=ctx.tables.success_marks)
-    mark_ms: int = 0 if value is None else U64.unpack_from(value)[0]
+    mark_ms = read_mark_ms(ctx.transaction, ctx.tables, overlap_scope(run)) or 0
     return mark_ms if mark_ms <= ctx.now_ms + CLOCK_SKEW_MAX_MS else 0
 
 

@@ -188,5 +188,10 @@ JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {
     "idempotency_key": _one_of("k1", "k2"),
 }
 """A value generator for each job field."""
-PROGRESS_FIELDS: dict[str, Callable[[Draw], Any]] = {"runs_used": _one_of(1, 2), "finished": _one_of(True)}
+POSITION = "2020-01-01T00:00:00.000Z"
+PROGRESS_FIELDS: dict[str, Callable[[Draw], Any]] = {
+    "runs_used": _one_of(1, 2),
+    "finished": _one_of(True),
+    "previous_success_due_at": _one_of(POSITION),
+}
 """The generators of the fields that only a new job can use."""

@@ -93,6 +93,7 @@ def job(view: JobView) -> Json:
         "quarantine_reason": None if record.quarantine is None else record.quarantine.reason,
         "runs_used": view.runs_used,
         "finished": view.finished,
+        "previous_success_due_at": rfc3339_or_none(view.previous_success_ms),
         "version": record.version,
         "next_run_at": rfc3339_or_none(view.next_run_ms),
         "created_at": rfc3339(record.created_ms),

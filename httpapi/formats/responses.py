@@ -114,16 +114,19 @@ class JobValidatedResponse(ResponseBody, frozen=True, kw_only=True):
 
 
 class ChangeResultResponse(ResponseBody, frozen=True, kw_only=True):
-    """The result of one change of a dry run."""
+    """The result of one change."""
 
-    problem: Annotated[Problem | UnsetType, doc("The error, if the change would be rejected.")] = UNSET
+    problem: Annotated[Problem | UnsetType, doc("The error, if the change is rejected.")] = UNSET
     job: Annotated[JobValidatedResponse | UnsetType, doc("The response to `validate_job`.")] = UNSET
+    job_id: Annotated[str | UnsetType, doc("ID of the changed job. A dry run has none.")] = UNSET
+    version: Annotated[int | UnsetType, doc("Version of the job after the change. A dry run has none.")] = UNSET
+    effective: Annotated[bool | UnsetType, doc("False if a run of an earlier version may still start.")] = UNSET
     dropped_runs: Annotated[int | UnsetType, _DROPPED] = UNSET
     already_started: Annotated[bool | UnsetType, _STARTED] = UNSET
 
 
 class ChangesValidatedResponse(ResponseBody, frozen=True, kw_only=True):
-    """The results of a dry run."""
+    """The results of a sequence of changes."""
 
     results: Annotated[list[ChangeResultResponse], doc("One result per change, in the order of the request.")]
 
@@ -223,6 +226,9 @@ class JobResponse(JobSpec, frozen=True, kw_only=True):
     ]
     runs_used: Annotated[int, doc("Ticks that count towards `max_runs`, including runs that are about to start.")]
     finished: Annotated[bool, doc("True if the job has no tick left.")]
+    previous_success_due_at: Annotated[
+        Instant | None, doc("The position of an incremental job, or null. With `all_nodes`, each node has its own.")
+    ]
     version: Version
     next_run_at: NextRunAt
     created_at: CreatedAt

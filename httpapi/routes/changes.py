@@ -1,7 +1,9 @@
-"""The dry run of a sequence of writes. Each needs the role and scope of the route that would really make it."""
+"""A sequence of writes, made or tried in one request. Each needs the role and scope of its own route."""
 
 import asyncio
-from typing import Annotated, Any, Literal, cast
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from typing import Annotated, Any, Literal, NamedTuple, cast
 
 import msgspec
 from aiohttp import web
@@ -13,16 +15,20 @@ from httpapi.formats.problem import problem
 from httpapi.formats.responses import ChangesValidatedResponse
 from httpapi.framework import scopes
 from httpapi.framework.job_requests import job_names, job_request, patched_request
-from httpapi.framework.parsing import merge_idempotency_keys
+from httpapi.framework.parsing import checked_reason, merge_idempotency_keys
 from httpapi.framework.respond import json_response
 from httpapi.framework.routing import Routes
 from httpapi.middleware.authorization import acting_as
 from httpapi.routes import groups, jobs, schedules, teams
-from node.interface.errors import HoraeError, Invalid, Unavailable
+from node.interface.errors import HoraeError, Invalid, OutcomeUnknown, PreconditionFailed, Unavailable
+from node.interface.jobs import JobCreated, JobName, JobPut, NewJob
 from node.policy.resources import CHANGES_MAX, CalendarRequest, GroupRequest, TeamRequest
 from node.service.dry_run import DryRun
 from node.service.scheduler import Scheduler
+from node.service.state_changes import Delete, Pause, Resume, StateChange
 from statemachine.model.fields import doc
+from statemachine.model.records import Job
+from statemachine.protocol.commands import CREATED_JOBS_MAX
 
 route = Routes(tag="changes")
 
@@ -52,91 +58,212 @@ ENDPOINTS = {
     "resume_job": jobs.route.endpoints[jobs.resume],
     "delete_job": jobs.route.endpoints[jobs.delete],
 }
+SINGLE_OPERATIONS = ("put_team", "put_calendar", "put_group", "validate_job", "rollback_job")
+"""The operations that are never written together with others."""
+TURN = 50
+"""Changes that are checked before yielding to the event loop."""
+
+Json = dict[str, Any]
+Outcome = Json | JobCreated | HoraeError
 
 
 class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A request to try."""
+    """A request to make or try."""
 
     operation: Annotated[ChangeOperation, doc("The kind of request. `update_job` is a PUT to the job's ID.")]
     name: Annotated[str, doc("Name of the team, calendar, group or existing job.")] = ""
     team: Annotated[str | None, doc("Team of the existing job. Defaults to the token's team, or `default`.")] = None
+    job_id: Annotated[str | None, doc("Fail with 412 unless the existing job has this ID.")] = None
+    version: Annotated[int | None, doc("Fail with 412 unless the resource has this version.")] = None
     body: Annotated[dict[str, Any], doc("Body of the request.")] = {}
 
 
 class ChangesBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Requests to try in order."""
+    """Requests to make or try in order."""
 
     changes: Annotated[list[ChangeRequest], doc("The requests.", max_items=CHANGES_MAX)]
 
 
-@route(
-    "POST",
-    "/v1/changes:validate",
-    role="viewer",
-    scope=scopes.in_handler,
-    example={"changes": [{"operation": "create_job", "body": examples.JOB}]},
-    responses={200: Response("One result per change.", ChangesValidatedResponse)},
-)
+EXAMPLE = {"changes": [{"operation": "create_job", "body": examples.JOB}]}
+RESULTS = {200: Response("One result per change.", ChangesValidatedResponse)}
+
+
+@route("POST", "/v1/changes", role="operator", scope=scopes.in_handler, example=EXAMPLE, responses=RESULTS)
+async def make(api: Scheduler, body: ChangesBody) -> web.Response:
+    """Make a sequence of changes.
+
+    Each change succeeds or fails by itself, and has its own audit entry. Consecutive changes with the same operation
+    are written together, which is many times as fast as a request for each. After a change fails with 503, so do the
+    later ones.
+    """
+    results: list[Json] = []
+    unavailable = None
+    for group in _groups(body.changes):
+        outcomes = [unavailable] * len(group) if unavailable else await _make(api, group)
+        if any(isinstance(outcome, Unavailable | OutcomeUnknown) for outcome in outcomes):
+            unavailable = Unavailable()
+        results += map(_result, outcomes)
+    return json_response({"results": results})
+
+
+@route("POST", "/v1/changes:validate", role="viewer", scope=scopes.in_handler, example=EXAMPLE, responses=RESULTS)
 async def validate(api: Scheduler, body: ChangesBody) -> web.Response:
     """Validate a sequence of changes.
 
     Each change sees the accepted ones before it, and gets the error that this caller's real request would get.
     Nothing is stored.
     """
-    if len(body.changes) > CHANGES_MAX:
-        raise Invalid.of_field("changes", f"more than {CHANGES_MAX} changes; split them into several requests")
-    results = []
+    results: list[Json] = []
     async with api.dry_runs.open() as dry_run:
-        for change in body.changes:
-            endpoint = ENDPOINTS[change.operation]
-            try:
-                with acting_as(endpoint.role):
-                    if endpoint.scope is scopes.all_teams and scopes.caller_team() is not None:
-                        await scopes.all_teams(api, {})
-                    results.append(await _try(dry_run, change))
-            except Unavailable:
-                raise
-            except HoraeError as error:
-                results.append({"problem": problem(error, write=True)})
-            await asyncio.sleep(0)
+        for group in _groups(body.changes):
+            # A dry run has only the services that these changes use, so none can really write.
+            outcomes = await _make(cast("Scheduler", dry_run), group)
+            for outcome in outcomes:
+                if isinstance(outcome, Unavailable):
+                    raise outcome
+            results += map(_tried_result, outcomes)
     return json_response({"results": results})
 
 
-async def _try(dry_run: DryRun, change: ChangeRequest) -> dict[str, Any]:
-    """Check the team of a job or group, make the change and return its result."""
-    api = cast("Scheduler", dry_run)  # It has only the services that these handlers use, so none can really write.
+def _groups(changes: Sequence[ChangeRequest]) -> Iterator[list[ChangeRequest]]:
+    """Yield runs of changes with one operation and different jobs, which are independent. Raise Invalid."""
+    if len(changes) > CHANGES_MAX:
+        raise Invalid.of_field("changes", f"more than {CHANGES_MAX} changes; split them into several requests")
+    group: list[ChangeRequest] = []
+    names: set[object] = set()
+    for change in changes:
+        own = {name for name in (change.name, change.body.get("name")) if isinstance(name, str) and name}
+        size_max = 1 if change.operation in SINGLE_OPERATIONS else CREATED_JOBS_MAX
+        if group and (change.operation != group[0].operation or len(group) >= size_max or own & names):
+            yield group
+            group, names = [], set()
+        group.append(change)
+        names |= own
+    if group:
+        yield group
+
+
+async def _make(api: Scheduler, group: Sequence[ChangeRequest]) -> Sequence[Outcome]:
+    operation = group[0].operation
+    endpoint = ENDPOINTS[operation]
+    await asyncio.sleep(0)
+    try:
+        with acting_as(endpoint.role):
+            if endpoint.scope is scopes.all_teams and scopes.caller_team() is not None:
+                await scopes.all_teams(api, {})
+            if operation in SINGLE_OPERATIONS:
+                return [await _make_single(api, group[0])]
+            if operation == "create_job":
+                return await _write(api.jobs.create_many, await _each(partial(_new_job, api), group))
+            found = await _existing_jobs(api, group)
+            if operation in ("update_job", "patch_job"):
+                return await _write(api.jobs.put_many, await _each(_put, found))
+            return await _write(api.jobs.change_many, await _each(_state_change, found))
+    except HoraeError as error:
+        return [error] * len(group)
+
+
+async def _each[T, Result](
+    convert: Callable[[T], Result], items: Sequence[T | HoraeError]
+) -> list[Result | HoraeError]:
+    """Convert the items that are no errors. An error affects only its own item."""
+    results: list[Result | HoraeError] = []
+    for number, item in enumerate(items, 1):
+        if number % TURN == 0:
+            await asyncio.sleep(0)
+        try:
+            results.append(item if isinstance(item, HoraeError) else convert(item))
+        except HoraeError as error:
+            results.append(error.with_traceback(None))
+    return results
+
+
+async def _write[T, Result](
+    write: Callable[[list[T]], Awaitable[Sequence[Result]]], items: Sequence[T | HoraeError]
+) -> list[Result | HoraeError]:
+    """Pass the items that are no errors to `write`, and return its results in their places."""
+    valid = [item for item in items if not isinstance(item, HoraeError)]
+    results = iter(await write(valid) if valid else ())
+    return [item if isinstance(item, HoraeError) else next(results) for item in items]
+
+
+class _Existing(NamedTuple):
+    """A change, and its job as it was just read."""
+
+    change: ChangeRequest
+    job: Job
+
+
+async def _existing_jobs(api: Scheduler, group: Sequence[ChangeRequest]) -> list[_Existing | HoraeError]:
+    names = await _each(lambda change: job_names(change.team, [change.name])[0], group)
+    found = await _write(api.jobs.live_jobs, names)
+    return [_checked(change, job) for change, job in zip(group, found, strict=True)]
+
+
+def _checked(change: ChangeRequest, job: Job | HoraeError) -> _Existing | HoraeError:
+    if isinstance(job, HoraeError):
+        return job
+    if change.job_id not in (None, job.job_id) or change.version not in (None, job.version):
+        return PreconditionFailed()
+    return _Existing(change, job)
+
+
+def _new_job(api: Scheduler, change: ChangeRequest) -> NewJob:
+    request = job_request(change.body)
+    return api.jobs.prepare(request, idempotency_key=merge_idempotency_keys(None, request.idempotency_key))
+
+
+def _put(existing: _Existing) -> JobPut:
+    change, job = existing
+    if change.operation == "patch_job":  # The patch is merged into the version that was read.
+        return JobPut(job=job.job_id, request=patched_request(job, change.body), expected_version=job.version)
+    request = job_request(change.body, JobName(job.team, job.name))
+    return JobPut(job=job.job_id, request=request, expected_version=change.version)
+
+
+def _state_change(existing: _Existing) -> StateChange:
+    change, job = existing
+    if change.operation == "pause_job":
+        body = build(jobs.PauseBody, change.body)
+        reason = checked_reason(body.reason)
+        return Pause(job_id=job.job_id, expected_version=change.version, reason=reason, until=body.until)
+    if change.operation == "resume_job":
+        since = build(jobs.ResumeBody, change.body).since
+        return Resume(job_id=job.job_id, expected_version=change.version, since=since)
+    return Delete(job_id=job.job_id, expected_version=change.version)
+
+
+async def _make_single(api: Scheduler, change: ChangeRequest) -> Json:
     match change.operation:
         case "put_team":
-            await teams.put(api, change.name, build(TeamRequest, change.body), None)
+            await teams.put(api, change.name, build(TeamRequest, change.body), change.version)
         case "put_calendar":
-            await schedules.put(api, change.name, build(CalendarRequest, change.body), None)
+            await schedules.put(api, change.name, build(CalendarRequest, change.body), change.version)
         case "put_group":
-            await groups.put(api, change.name, build(GroupRequest, change.body), None)
+            await groups.put(api, change.name, build(GroupRequest, change.body), change.version)
         case "validate_job":
-            return {"job": render.job_validated(await dry_run.validate_job(job_request(change.body)))}
-        case "create_job":
-            request = job_request(change.body)
-            await api.jobs.create(request, idempotency_key=merge_idempotency_keys(None, request.idempotency_key))
+            if not isinstance(api, DryRun):
+                raise Invalid.of_field("operation", "validate_job changes nothing; use POST /v1/changes:validate")
+            return {"job": render.job_validated(await api.validate_job(job_request(change.body)))}
         case _:
-            body = await _change_job(api, change)
-            return {name: body[name] for name in render.EFFECTS if name in body}
+            [existing] = await _existing_jobs(api, [change])
+            if isinstance(existing, HoraeError):
+                raise existing
+            body = build(jobs.RollbackBody, change.body)
+            response = await jobs.rollback(api, existing.job.job_id, body, change.version, None)
+            job = msgspec.json.decode(response.text or "")
+            return {name: job[name] for name in ("job_id", "version", "effective", *render.EFFECTS) if name in job}
     return {}
 
 
-async def _change_job(api: Scheduler, change: ChangeRequest) -> dict[str, Any]:
-    [name] = job_names(change.team, [change.name])
-    job = (await api.jobs.get(name))[0].job
-    match change.operation:
-        case "update_job":
-            return render.effects(await api.jobs.update(job.job_id, job_request(change.body, name)))
-        case "patch_job":
-            return render.effects(await api.jobs.update(job.job_id, patched_request(job, change.body)))
-        case "rollback_job":
-            response = await jobs.rollback(api, job.job_id, build(jobs.RollbackBody, change.body), None, None)
-        case "pause_job":
-            response = await jobs.pause(api, job.job_id, build(jobs.PauseBody, change.body), None, None)
-        case "resume_job":
-            response = await jobs.resume(api, job.job_id, build(jobs.ResumeBody, change.body), None, None)
-        case "delete_job":
-            response = await jobs.delete(api, job.job_id, None)
-    return msgspec.json.decode(response.text or "", type=dict[str, Any])
+def _result(outcome: Outcome) -> Json:
+    if isinstance(outcome, HoraeError):
+        return {"problem": problem(outcome, write=True)}
+    if isinstance(outcome, JobCreated):
+        effects = render.effects(outcome) | {"effective": outcome.effective is not False}
+        return {"job_id": outcome.job_id, "version": outcome.version, **effects}
+    return outcome
+
+
+def _tried_result(outcome: Outcome) -> Json:
+    return {name: value for name, value in _result(outcome).items() if name not in ("job_id", "version", "effective")}

@@ -127,6 +127,7 @@ class JobView:
     """The destinations that its notifications do not reach, masked."""
     runs_used: int = 0
     finished: bool = False
+    previous_success_ms: int | None = None
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -36,6 +36,7 @@ from statemachine.model.job_spec import IntervalMode, JobRequest, JobSpec, Notif
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
     CALENDAR_NAME_LENGTH_MAX,
+    CLOCK_SKEW_MAX_MS,
     NAME_LENGTH_MAX,
     TEAM_LENGTH_MAX,
     TIME_MS_MAX,
@@ -98,6 +99,8 @@ def admit(
         request = _with_run_at(request, now_ms, errors, is_in_range="run_in" not in dict(over_limit))
     if before is not None:
         errors += _replacement_errors(request, before)
+    if before is None and request.previous_success_due_at is not None:
+        errors += _position_errors(request, now_ms)
     args = _encode_args(request.args, errors)
     times = _parse_times(request, job_id, now_ms, errors, before)
     if errors or over_limit or times is None:
@@ -129,6 +132,23 @@ def admit(
         first_due_ms=first_due_ms,
         ticks_after_ms=now_ms if first_due_ms is None else min(now_ms, first_due_ms - 1),
     )
+
+
+def position_ms(request: JobRequest) -> int | None:
+    """Return the `previous_success_due_at` of a new job. Raises InvalidSchedule, unless the job was admitted."""
+    text = request.previous_success_due_at
+    return None if text is None else parse_run_at(text, "UTC", field="previous_success_due_at")
+
+
+def _position_errors(request: JobRequest, now_ms: int) -> list[ErrorAt]:
+    try:
+        at_ms = position_ms(request) or 0
+    except InvalidSchedule as error:
+        return [("previous_success_due_at", error.message)]
+    if request.all_nodes:
+        return [("previous_success_due_at", "cannot be used with all_nodes, where each node has its own; remove it")]
+    is_future = now_ms and at_ms > now_ms + CLOCK_SKEW_MAX_MS  # A manifest is checked at the time 0.
+    return [("previous_success_due_at", "must be in the past, and not before 1970")] if is_future or at_ms < 0 else []
 
 
 def with_no_retry_default(job: Job, before: Job | None) -> Job:

@@ -6,7 +6,7 @@ resume and delete wait for that before they return.
 
 import asyncio
 import dataclasses
-from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, Unpack
 
@@ -57,12 +57,12 @@ from node.policy.keys import is_waiting, with_current_time, with_remembered_time
 from node.policy.make_up import report_missed
 from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import excluded_days_of, next_tick_to_run
-from node.policy.resume_point import pause_end_ms, resume_point
 from node.policy.timeline import due_ms_of, spec_of
 from node.policy.validation import (
     admit,
     local_times_of,
     parse_args,
+    position_ms,
     with_interval_mode,
     with_no_retry_default,
 )
@@ -76,6 +76,7 @@ from node.service.notifications import check_destinations, failures_of
 from node.service.search.history import RunHistory
 from node.service.search.job_listing import find_jobs, labels_in_use, listing_of
 from node.service.search.upcoming import UPCOMING, key_of, place_of, upcoming
+from node.service.state_changes import Delete, Pause, Resume, StateChange
 from node.service.teams import TeamNames
 from raftlog.base.interface import Lane
 from statemachine.jobs.completed import completion_key
@@ -98,10 +99,8 @@ from statemachine.protocol.commands import (
     CreateJobsReply,
     DeleteJob,
     JobReply,
-    PauseJob,
     PutJob,
     ReleaseQuarantine,
-    ResumeJob,
     RunNow,
     RunReply,
 )
@@ -135,6 +134,21 @@ class _Effects(NamedTuple):
     already_started: bool = False
 
 
+class _Prepared(NamedTuple):
+    """A change, its command, and the version of the job from which that was built."""
+
+    change: StateChange
+    command: Command
+    version: int
+
+
+class _Committed(NamedTuple):
+    """The version of a job after a change, and whether the change did anything."""
+
+    version: int
+    is_news: bool
+
+
 class Jobs(BaseService):
     """Job definitions and their schedules."""
 
@@ -157,6 +171,11 @@ class Jobs(BaseService):
             jobs, _ = take_page((find_job(view, name) for name in names), len(names))
             views = [None if job is None else job_view(view, job) async for job in in_turns(jobs)]
         return dict(zip(names, views, strict=False))
+
+    async def live_jobs(self, names: Sequence[JobName]) -> Sequence[Job | NotFound]:
+        """Return the records of jobs as of one moment, without their status."""
+        async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
+            return [find_job(view, name) or NotFound.of("job", str(name)) async for name in in_turns(names)]
 
     async def id_of(self, name: JobName, *, consistency: Consistency = "linearizable") -> str:
         """Return the ID of the job that has this name. Raise NotFound."""
@@ -267,9 +286,7 @@ class Jobs(BaseService):
         command: PutJob | Invalid
         try:
             job = self._admit(request, job_id, now_ms)
-            command = PutJob(
-                now_ms=now_ms, job=job, idempotency_key=key, body_digest=digest, runs_used=request.runs_used
-            )
+            command = _create_command(request, job, key, digest)
         except Invalid as error:
             command = error.with_traceback(None)  # The frames would keep the request in memory.
         return NewJob(team=request.team, command=command, idempotency_key=key, digest=digest)
@@ -509,9 +526,7 @@ class Jobs(BaseService):
             raise
         if job.team not in self._team_names.accepted and (error := self._team_names.error(view, job.team)):
             raise error
-        return completed(job) or PutJob(
-            now_ms=now_ms, job=job, idempotency_key=put.idempotency_key, body_digest=digest, runs_used=request.runs_used
-        )
+        return completed(job) or _create_command(request, job, put.idempotency_key, digest)
 
     def _admit_put(self, put: JobPut, job_id: str, now_ms: int, stored: Job | None = None) -> Job:
         request, requested_ms = with_current_time(put.request, now_ms, stored)
@@ -546,27 +561,20 @@ class Jobs(BaseService):
         idempotency_key: str | None = None,
     ) -> JobChanged:
         """Pause a job's schedule and hold its due ticks until the resume. See `pause_end_ms` for `until`."""
-        digest = request_digest("pause", job_id=job_id, reason=reason or None, until=until)
-
-        def command(_: ReadView, job: Job) -> PauseJob:
-            now_ms = self._clock.wall_ms()
-            return PauseJob(
-                now_ms=now_ms,
-                until_ms=None if until is None else pause_end_ms(until, job.tz, now_ms),
-                job_id=job_id,
-                reason=reason,
-                expected_version=expected_version,
-                idempotency_key=idempotency_key,
-                body_digest=digest,
-            )
-
+        change = Pause(
+            job_id=job_id,
+            reason=reason,
+            until=until,
+            expected_version=expected_version,
+            idempotency_key=idempotency_key,
+        )
         try:
-            return await self._change(job_id, expected_version, command, "The job was paused")
+            return await self._change(change, "The job was paused")
         except Invalid:  # `until` may have passed since the request was first sent.
             with await self._reads.open() as (view, _):
                 job = live_job(view, job_id)
                 entry = self._key_entry(view, job.team, idempotency_key)
-            if entry is None or not entry.is_for(digest):
+            if entry is None or not entry.is_for(change.digest):
                 raise
         return await read_after_commit("The job was paused", self._changed(job_id, job.version, ("pause",)))
 
@@ -579,21 +587,26 @@ class Jobs(BaseService):
         idempotency_key: str | None = None,
     ) -> JobChanged:
         """Resume a job from `now`, skipping the ticks of the pause, or from `paused_at`, treating them as missed."""
+        change = Resume(job_id=job_id, since=since, expected_version=expected_version, idempotency_key=idempotency_key)
+        return await self._change(change, "The job was resumed")
 
-        def command(view: ReadView, job: Job) -> ResumeJob:
-            now_ms = self._clock.wall_ms()
-            first_due_ms, skip = resume_point(view, job, since, now_ms)
-            return ResumeJob(
-                now_ms=now_ms,
-                job_id=job_id,
-                expected_version=job.version if expected_version is None else expected_version,
-                first_due_ms=first_due_ms,
-                skip=skip,
-                idempotency_key=idempotency_key,
-                body_digest=request_digest("resume", job_id=job_id, since=None if since == "now" else since),
+    async def change_many(self, changes: Sequence[StateChange]) -> Sequence[JobCreated | HoraeError]:
+        """Pause, resume or delete different jobs independently of each other. Return the result or error of each."""
+        results = await self._commit_changes(changes)
+        done = [(change, one) for change, one in zip(changes, results, strict=True) if isinstance(one, _Committed)]
+        versions = {change.job_id: EVERY_VERSION if type(change) is Delete else one.version for change, one in done}
+        effects = await self._batch_effects(versions, ("pause", "resume"))
+
+        def outcome(job_id: str, committed: _Committed) -> JobCreated:
+            found = effects[job_id] if committed.is_news else effects[job_id]._replace(dropped_runs=0)
+            return JobCreated(
+                job_id=job_id, version=committed.version, next_run_ms=None, created=False, **found._asdict()
             )
 
-        return await self._change(job_id, expected_version, command, "The job was resumed")
+        return [
+            result if isinstance(result, HoraeError) else outcome(change.job_id, result)
+            for change, result in zip(changes, results, strict=True)
+        ]
 
     async def release(self, job_id: str) -> JobView:
         """Release a job from quarantine. Idempotent."""
@@ -626,36 +639,72 @@ class Jobs(BaseService):
                 command = DeleteJob(now_ms=self._clock.wall_ms(), job_id=job.job_id, expected_version=job.version)
             else:
                 command = DeleteJob(now_ms=self._clock.wall_ms(), job_id=ref, expected_version=expected_version)
-            # Deleting frees disk space, so it must work while client writes are rejected for lack of it.
-            lane = Lane.WORK if self._deps.log.status.rejects_clients else Lane.CLIENT
-            reply = await self._proposer.propose(command, lane=lane)
+            reply = await self._proposer.propose(command, lane=self._lane_of(command))
             if not isinstance(ref, JobName) or reply.code not in ("version_conflict", "unknown_job"):
                 _check_reply(command.job_id, reply)
                 return command.job_id
         raise _contended()
 
-    async def _change(
-        self, job_id: str, expected_version: int | None, build: Callable[[ReadView, Job], Command], done: str
-    ) -> JobChanged:
-        """Read the job, propose the command that `build` returns, and wait until it is effective.
+    async def _change(self, change: Pause | Resume, done: str) -> JobChanged:
+        """Commit a change, and wait until it is effective."""
+        [result] = await self._commit_changes([change])
+        if isinstance(result, HoraeError):
+            raise result
+        changed = await read_after_commit(done, self._changed(change.job_id, result.version, ("pause", "resume")))
+        return changed if result.is_news else dataclasses.replace(changed, dropped_runs=0)
+
+    async def _commit_changes(self, changes: Sequence[StateChange]) -> Sequence[_Committed | HoraeError]:
+        """Read the jobs, and propose a command for each.
 
         Commands depend on what was read, so the state machine rejects them if the job has changed or fired since. They
         are then rebuilt.
         """
+        results: dict[StateChange, _Committed | HoraeError | None] = dict.fromkeys(changes)
         async for _ in self._tries():
-            with await self._reads.open() as (view, _):
-                before = _changeable(live_job(view, job_id))
-                command = build(view, before)
-            require_waiting_client()
-            reply = await self._proposer.propose(command)
-            if reply.code == "version_conflict" and expected_version is not None:
+            waiting = [change for change, result in results.items() if result is None]
+            try:
+                with await self._reads.open() as (view, _):
+                    prepared = [self._prepare_change(view, change) for change in waiting]
+                require_waiting_client()
+            except HoraeError as error:
+                results |= dict.fromkeys(waiting, error)
+                break
+            results.update(zip(waiting, await in_slices(self._propose_change, prepared), strict=True))
+            if all(results.values()):
+                break
+        return [results[change] or _contended() for change in changes]
+
+    def _prepare_change(self, view: ReadView, change: StateChange) -> _Prepared | HoraeError:
+        try:
+            job = live_job(view, change.job_id)
+            if type(change) is not Delete:
+                _changeable(job)
+            return _Prepared(change, change.command(view, job, self._clock.wall_ms()), job.version)
+        except HoraeError as error:
+            return error
+
+    async def _propose_change(self, prepared: _Prepared | HoraeError) -> _Committed | HoraeError | None:
+        """Return the result of a command, or None if it must be rebuilt."""
+        if isinstance(prepared, HoraeError):
+            return prepared
+        change, command, version_before = prepared
+        try:
+            reply = await self._proposer.propose(command, lane=self._lane_of(command))
+            if reply.code == "version_conflict" and change.expected_version is not None:
                 raise PreconditionFailed
-            if reply.code not in RETRY_CODES:
-                version = _new_version(job_id, reply)
-                is_news = version != before.version or reply.code == "existing"
-                changed = await read_after_commit(done, self._changed(job_id, version, ("pause", "resume")))
-                return changed if is_news else dataclasses.replace(changed, dropped_runs=0)
-        raise _contended()
+            if reply.code in RETRY_CODES:
+                return None
+            if type(change) is Delete:
+                _check_reply(change.job_id, reply)
+                return _Committed(version_before, is_news=True)
+            version = _new_version(change.job_id, reply)
+        except HoraeError as error:
+            return error
+        return _Committed(version, is_news=version != version_before or reply.code == "existing")
+
+    def _lane_of(self, command: Command) -> Lane:
+        # Deleting frees disk space, so it must work while client writes are rejected for lack of it.
+        return Lane.WORK if type(command) is DeleteJob and self._deps.log.status.rejects_clients else Lane.CLIENT
 
     async def _tries(self) -> AsyncIterator[object]:
         """Yield TRIES_MAX times, with growing pauses after the second."""
@@ -668,10 +717,12 @@ class Jobs(BaseService):
         effects, index = await self._effects({job_id: version}, kinds)
         return JobChanged(view=await self._read_back(job_id, index), **effects[job_id]._asdict())
 
-    async def _batch_effects(self, versions: Mapping[str, int]) -> dict[str, _Effects]:
+    async def _batch_effects(
+        self, versions: Mapping[str, int], kinds: Container[JobChange] = ("edit",)
+    ) -> dict[str, _Effects]:
         """Like `_effects`, but count a failed read as unconfirmed, so that a batch still reports its writes."""
         try:
-            return (await self._effects(versions))[0] if versions else {}
+            return (await self._effects(versions, kinds))[0] if versions else {}
         except HoraeError:
             return dict.fromkeys(versions, _Effects(effective=False))
 
@@ -728,6 +779,18 @@ class Jobs(BaseService):
         return {run.run_id: run.token for run in runs if run and _is_unstarted(run) and run.token == claims[run.run_id]}
 
 
+def _create_command(request: JobRequest, job: Job, idempotency_key: str | None, digest: bytes) -> PutJob:
+    """Return the command that creates an admitted job, with the work that it has done elsewhere."""
+    return PutJob(
+        now_ms=job.created_ms,
+        job=job,
+        idempotency_key=idempotency_key,
+        body_digest=digest,
+        runs_used=request.runs_used,
+        previous_success_ms=position_ms(request),
+    )
+
+
 def digest_of(request: JobRequest) -> bytes:
     """Return a fingerprint of a request that does not depend on JSON formatting, key order or defaulted fields."""
     return request_digest("create", job=replace(_as_digested(request), idempotency_key=None))
@@ -760,6 +823,7 @@ def job_view(view: ReadView, job: Job) -> JobView:
         notification_failures=failures_of(view, job),
         runs_used=view.runs_used(job),
         finished=is_finished,
+        previous_success_ms=view.previous_success_ms(job),
     )
 
 

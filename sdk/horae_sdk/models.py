@@ -330,7 +330,7 @@ class CallerResponse(TypedDict):
 
 
 class ChangeRequest(TypedDict):
-    """A request to try."""
+    """A request to make or try."""
 
     operation: Literal[
         "create_job",
@@ -350,6 +350,10 @@ class ChangeRequest(TypedDict):
     """Name of the team, calendar, group or existing job."""
     team: NotRequired[str | None]
     """Team of the existing job. Defaults to the token's team, or `default`."""
+    job_id: NotRequired[str | None]
+    """Fail with 412 unless the existing job has this ID."""
+    version: NotRequired[int | None]
+    """Fail with 412 unless the resource has this version."""
     body: NotRequired[Mapping[str, Any]]
     """Body of the request."""
 
@@ -395,12 +399,18 @@ class JobValidatedResponse(TypedDict):
 
 
 class ChangeResultResponse(TypedDict):
-    """The result of one change of a dry run."""
+    """The result of one change."""
 
     problem: NotRequired[Problem]
-    """The error, if the change would be rejected."""
+    """The error, if the change is rejected."""
     job: NotRequired[JobValidatedResponse]
     """The response to `validate_job`."""
+    job_id: NotRequired[str]
+    """ID of the changed job. A dry run has none."""
+    version: NotRequired[int]
+    """Version of the job after the change. A dry run has none."""
+    effective: NotRequired[bool]
+    """False if a run of an earlier version may still start."""
     dropped_runs: NotRequired[int]
     """Due runs and ticks that will not run because of the change. Omitted if there are none."""
     already_started: NotRequired[bool]
@@ -409,7 +419,7 @@ class ChangeResultResponse(TypedDict):
 
 
 class ChangesValidatedResponse(TypedDict):
-    """The results of a dry run."""
+    """The results of a sequence of changes."""
 
     results: list[ChangeResultResponse]
     """One result per change, in the order of the request."""
@@ -1416,6 +1426,17 @@ class Notify(TypedDict):
     bytes in base64), or `${secret:NAME}`. A literal key is never shown again."""
 
 
+class SourceEntry(TypedDict):
+    """An entry of a set of files or of another scheduler."""
+
+    name: str
+    """Collection of entries, such as `crontab:web1:/etc/crontab`."""
+    keys: list[str]
+    """Identifiers of the entry, most specific first."""
+    digests: NotRequired[Mapping[str, str]]
+    """Digest of each imported value by field path, which lets the next import detect edits."""
+
+
 class JobSource(TypedDict):
     """The file that a job was applied from, or the entry of another scheduler that it was imported from."""
 
@@ -1425,6 +1446,8 @@ class JobSource(TypedDict):
     """Identifiers of the entry, most specific first."""
     digests: NotRequired[Mapping[str, str]]
     """Digest of each imported value by field path, which lets the next import detect edits."""
+    file: NotRequired[SourceEntry | None]
+    """For an imported job: the manifest that it was applied from."""
 
 
 class JobErrorResponse(TypedDict):
@@ -1627,6 +1650,8 @@ class JobResponse(TypedDict):
     """Ticks that count towards `max_runs`, including runs that are about to start."""
     finished: bool
     """True if the job has no tick left."""
+    previous_success_due_at: str | None
+    """The position of an incremental job, or null. With `all_nodes`, each node has its own."""
     version: int
     """Version, incremented by every change. It is also the `ETag`."""
     next_run_at: str | None
@@ -1784,6 +1809,8 @@ class JobChangedResponse(TypedDict):
     """Ticks that count towards `max_runs`, including runs that are about to start."""
     finished: bool
     """True if the job has no tick left."""
+    previous_success_due_at: str | None
+    """The position of an incremental job, or null. With `all_nodes`, each node has its own."""
     version: int
     """Version, incremented by every change. It is also the `ETag`."""
     next_run_at: str | None
@@ -1988,6 +2015,9 @@ class JobRequest(TypedDict):
     """Ticks that count towards `max_runs`. Set it to continue a job from another cluster. Updates ignore it."""
     finished: NotRequired[bool]
     """Create the job although `run_at` or `ends_at` has passed, and run no past tick. Updates ignore it."""
+    previous_success_due_at: NotRequired[datetime | str | None]
+    """First value of `${run:previous_success_due_at}`, to continue a job from another cluster. Updates ignore
+    it."""
     idempotency_key: NotRequired[str | None]
     """Repeating a request with the same key and body within 7 days returns the same job."""
 

@@ -31,6 +31,7 @@ from statemachine.store.schedule_cursor import (
     notify_bucket_owner,
     set_first_ticks,
 )
+from statemachine.successes import start_mark
 
 SCANNED_AHEAD_MAX_MS = FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS
 """A later tick needs no event: only bursts are read further ahead, and those are read again every few seconds."""
@@ -150,6 +151,8 @@ class _NewJobs:
         self._taken_names.add(name)
         if command.runs_used and job.max_runs is not None:
             start_budget(ctx, job, command.runs_used)
+        if command.previous_success_ms is not None and job.uses_previous_success:
+            start_mark(ctx, job.job_id, command.previous_success_ms)
         if job.first_due_ms is None:
             maybe_request_completion_check(ctx, job)
         if job.exclude_calendars:

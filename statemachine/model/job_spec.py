@@ -139,8 +139,8 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
         return f"Notify({', '.join(self.on)} to {self.url.partition('?')[0].rpartition('@')[2]})"
 
 
-class JobSource(msgspec.Struct, frozen=True, kw_only=True):
-    """The file that a job was applied from, or the entry of another scheduler that it was imported from."""
+class SourceEntry(msgspec.Struct, frozen=True, kw_only=True):
+    """An entry of a set of files or of another scheduler."""
 
     name: Annotated[
         str,
@@ -159,9 +159,16 @@ class JobSource(msgspec.Struct, frozen=True, kw_only=True):
         ),
     ] = {}
 
+
+class JobSource(SourceEntry, frozen=True, kw_only=True):
+    """The file that a job was applied from, or the entry of another scheduler that it was imported from."""
+
+    file: Annotated[SourceEntry | None, doc("For an imported job: the manifest that it was applied from.")] = None
+
     def filters(self) -> set[str]:
-        """Return the values of the `source` filter that select the job: its name, and its folder with a final slash."""
-        return {self.name, self.name[: self.name.rfind("/") + 1]} - {""}
+        """Return the values of the `source` filter that select the job: names, and a folder with a final slash."""
+        folder = self.name[: self.name.rfind("/") + 1]
+        return {self.name, folder, "" if self.file is None else self.file.name} - {""}
 
 
 class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -487,6 +494,14 @@ class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True)
         doc("Create the job although `run_at` or `ends_at` has passed, and run no past tick. Updates ignore it."),
         OMIT_DEFAULT,
     ] = False
+    previous_success_due_at: Annotated[
+        str | None,
+        doc(
+            "First value of `${run:previous_success_due_at}`, to continue a job from another cluster. "
+            "Updates ignore it."
+        ),
+        OMIT_DEFAULT,
+    ] = None
     idempotency_key: Annotated[
         str | None,
         doc(

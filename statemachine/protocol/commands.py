@@ -269,6 +269,8 @@ class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
     """The part of `max_runs` that a new job has already used elsewhere. An update ignores it."""
     unless_started: Annotated[bool, OMIT_DEFAULT] = False
     """Reject an update with `already_started` if the one-off job's run is claimed, is running or has succeeded."""
+    previous_success_ms: Annotated[TimeMs | None, OMIT_DEFAULT] = None
+    """The time up to which a new incremental job has done its work elsewhere. An update ignores it."""
 
 
 class CreateJobs(Command, frozen=True, kw_only=True, tag="create_jobs"):

@@ -163,6 +163,7 @@ from statemachine.store.shelves import encoded_job
 from statemachine.store.tables import TableReader, read_applied_index
 from statemachine.store.usage import TeamUse, count_of, read_use
 from statemachine.store.version_history import read_version
+from statemachine.successes import read_mark_ms
 
 _UNSTARTED = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
 
@@ -291,6 +292,11 @@ class ReadView(TableReader):
     def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
         """Return the due times of the job's scheduled records from `from_ms` on."""
         return recorded_ticks(self._transaction, self._tables, job_id, from_ms)
+
+    def previous_success_ms(self, job: Job) -> int | None:
+        """Return the position of an incremental job. An `all_nodes` job has none, because each node has its own."""
+        has_position = job.uses_previous_success and not job.all_nodes
+        return read_mark_ms(self._transaction, self._tables, job.job_id) if has_position else None
 
     def runs_used(self, job: Job) -> int:
         """Return the number of ticks that count against a live job's `max_runs`."""

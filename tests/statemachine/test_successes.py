@@ -82,6 +82,19 @@ def test_a_run_covers_the_failures_before_it(job: History) -> None:
     assert [job.finish(job.tick(), outcome) for outcome in outcomes] == [NEVER, NEVER, 2, 2, 2, 5]
 
 
+def test_a_job_from_elsewhere_starts_at_its_position(job: History) -> None:
+    job.version = 1
+    job.apply(replace(put_job(first_due_ms=ms(1), **JOB), previous_success_ms=ms(-60)))
+    assert [job.finish(job.tick(), FAILED), job.finish(job.tick()), job.finish(job.tick())] == [-60, -60, 2]
+
+
+def test_a_position_is_not_stored_for_a_job_that_does_not_use_it(job: History) -> None:
+    job.version = 1
+    job.apply(replace(put_job(first_due_ms=ms(1)), previous_success_ms=ms(-60)))
+    job.put()
+    assert job.finish(job.tick()) == NEVER
+
+
 def test_runs_that_finish_out_of_order_never_lower_the_value(job: History) -> None:
     job.put()
     job.finish(job.tick())

@@ -66,7 +66,7 @@ def _error(model: Model, job: JobModel, call: Call, others: list[Call]) -> str |
         and _run(job, one).get("state") not in ("dead", "cancelled", "skipped")
     ]
     reported = [_due_ms(one) for one in others if model.requested(f"/v1/runs/{one.assignment.run_id}:complete")]
-    if received_ms not in {0, *(min(at_ms, due_ms) for at_ms in (*possible, *reported))}:
+    if received_ms not in {0, *_given_positions(model, job), *(min(at_ms, due_ms) for at_ms in (*possible, *reported))}:
         return "is not the due time of a successful run, and may leave a gap"
     unused = [one for one in job.revisions if "previous_success" not in json.dumps(one["target"])]
     release_ms = unix_ms(_run(job, call).get("release_at", call.assignment.due_at))
@@ -81,6 +81,12 @@ def _error(model: Model, job: JobModel, call: Call, others: list[Call]) -> str |
         if is_settled and received_ms < min(_due_ms(one), due_ms) and not model.has_fault(one.at_ms, settled_ms):
             return f"ignores the success of {run['run_id']}"
     return None
+
+
+def _given_positions(model: Model, job: JobModel) -> set[int]:
+    """Return the values with which a request tried to create a job of this name."""
+    bodies = [one.body for one in model.exchanges if isinstance(one.body, dict) and one.body.get("name") == job.name]
+    return {unix_ms(body["previous_success_due_at"]) for body in bodies if body.get("previous_success_due_at")}
 
 
 def _backfill_error(job: JobModel, call: Call) -> str | None:

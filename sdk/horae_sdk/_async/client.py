@@ -192,6 +192,10 @@ class AsyncClient:
         headers = idempotency_header(idempotency_key, spec)
         return await self._json("POST", "/v1/jobs", headers=headers, body=spec, expected_s=0)
 
+    async def make_changes(self, changes: Sequence[models.ChangeRequest]) -> models.ChangesValidatedResponse:
+        """Make up to 500 changes in order, each by itself. The result of one that is rejected has a `problem`."""
+        return await self._json("POST", "/v1/changes", body={"changes": list(changes)}, repeatable=False)
+
     async def validate_changes(self, changes: Sequence[models.ChangeRequest]) -> models.ChangesValidatedResponse:
         """Try changes in order without storing them. The result of one that would be rejected has a `problem`."""
         return await self._json("POST", "/v1/changes:validate", body={"changes": list(changes)})

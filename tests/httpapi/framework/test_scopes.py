@@ -25,6 +25,7 @@ from tests.support.httpapi.fixtures import serve
 pytestmark = pytest.mark.slow
 
 RED = "team-red"
+NEAREST_ROLES = {"attempt": "operator", "probe": "viewer", "worker": "admin", "cluster-key": "admin", "join": "admin"}
 RED_JOB = JOB | {"name": "other", "team": RED}
 
 # Requests aimed at team red, as (route, query, body, the status for team blue). A body of None means the route's
@@ -32,6 +33,7 @@ RED_JOB = JOB | {"name": "other", "team": RED}
 CASES: list[tuple[str, str, Any, int]] = [
     ("POST /v1/jobs", "", RED_JOB, 403),
     ("POST /v1/jobs:validate", "", RED_JOB, 403),
+    ("POST /v1/changes", "", {"changes": [{"operation": "delete_job", "name": "beat", "team": RED}]}, 200),
     ("POST /v1/changes:validate", "", {"changes": [{"operation": "delete_job", "name": "beat"}]}, 200),
     ("POST /v1/jobs:batch", "", RED_JOB, 200),
     ("PUT /v1/jobs:batch", "", RED_JOB | {"name": "beat"}, 200),
@@ -169,6 +171,8 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("GET /v1/cluster/history/{file_name}", "", None, 403),
     ("POST /v1/tokens:revoke", "", {"owner": "alice"}, 403),
     ("POST /v1/cluster/history:forget", "", {}, 403),
+    ("POST /internal/invite", "", {}, 403),
+    ("POST /internal/join", "", {}, 403),
     ("GET /metrics", "", None, 403),
     ("GET /healthz", "", None, 200),
     ("GET /readyz", "", None, 200),
@@ -227,7 +231,7 @@ async def send(
         body = operation.example
     if body is not None:
         body = {key: value.format(**names) if isinstance(value, str) else value for key, value in body.items()}
-    if method != "GET" and operation.body_media == NDJSON:
+    if method != "GET" and operation is not None and operation.body_media == NDJSON:
         headers = headers | {"Content-Type": NDJSON}
     if path == "/v1/events":
         headers = headers | {"Last-Event-ID": "1"}
@@ -261,10 +265,10 @@ async def test_team_token_cannot_see_or_change_another_team(
     before = stored(backend, red)
     for route, query, body, expected in CASES:
         required = endpoint_of(HANDLERS[route]).role
-        required = {"attempt": "operator", "probe": "viewer", "worker": "admin"}.get(required, required)
+        required = NEAREST_ROLES.get(required, required)
         status, text = await send(api, blue, red, route, query, body)
         assert status == (expected if ROLES.index(role) >= ROLES.index(required) else 403), (route, query, text)
-        if status == 200 and not route.endswith("/v1/jobs:batch"):  # its error quotes the team in the request
+        if status == 200 and not route.endswith(("/v1/jobs:batch", "/v1/changes")):  # its error quotes the team in the request
             assert RED not in text and red["job_id"] not in text, (route, query, text)
         assert stored(backend, red) == before, (route, query)
 
@@ -344,7 +348,7 @@ async def test_role_in_one_team_does_not_raise_the_role_in_another(
     before = stored(backend, red)
     for route, query, body, expected in PERSON_CASES:
         required = endpoint_of(HANDLERS[route]).role
-        required = {"attempt": "operator", "probe": "viewer", "worker": "admin"}.get(required, required)
+        required = NEAREST_ROLES.get(required, required)
         if ROLES.index(required) > ROLES.index(role):
             status, text = await send(api, person, red, route, query, body)
             assert status in (403, expected), (route, query, text)

@@ -59,6 +59,7 @@ ROUTE_ROLES = {
     "PUT /v1/jobs:batch": "editor",
     "POST /v1/jobs:batchGet": "viewer",
     "POST /v1/changes:validate": "viewer",
+    "POST /v1/changes": "operator",
     "POST /v1/jobs:batchDelete": "editor",
     "PUT /v1/jobs/{job_id}": "editor",
     "POST /v1/jobs/{job_id}:rollback": "editor",

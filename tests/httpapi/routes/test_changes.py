@@ -1,0 +1,68 @@
+"""POST /v1/changes makes many writes, each with its own conditions, role and result."""
+
+from typing import Any
+
+import pytest
+from aiohttp.test_utils import TestClient
+
+from httpapi.middleware.authorization import Access
+from node.interface.errors import Unavailable
+from tests.support.httpapi.backend import JOB, Backend
+from tests.support.httpapi.fixtures import serve
+
+
+def create(name: str, **fields: Any) -> dict[str, Any]:
+    return {"operation": "create_job", "body": JOB | {"name": name} | fields}
+
+
+def change(operation: str, name: str, **fields: Any) -> dict[str, Any]:
+    return {"operation": f"{operation}_job", "name": name} | fields
+
+
+async def statuses(api: TestClient, *changes: Any, path: str = "/v1/changes", **options: Any) -> list[int]:
+    response = await api.post(path, json={"changes": changes}, **options)
+    assert response.status == 200, await response.text()
+    return [result.get("problem", {}).get("status", 200) for result in (await response.json())["results"]]
+
+
+def states(backend: Backend) -> dict[str, bool]:
+    return {job.name: job.paused_ms is not None for job in backend.jobs()}
+
+
+@pytest.mark.parametrize("path", ["/v1/changes", "/v1/changes:validate"])
+async def test_each_change_sees_the_earlier_ones_and_fails_alone(api: TestClient, backend: Backend, path: str) -> None:
+    changes = [
+        *(create("a"), create("b", schedule="never"), create("c"), create("a")),
+        *(change("pause", "a"), change("pause", "b"), change("pause", "c", version=7)),
+        *(change("patch", "c", body={"priority": 3}, version=1), change("delete", "c", version=1)),
+    ]
+    assert await statuses(api, *changes, path=path) == [200, 422, 200, 409, 200, 404, 412, 200, 412]
+    assert states(backend) == ({"a": True, "c": False} if path == "/v1/changes" else {})
+
+
+async def test_a_job_that_took_over_the_name_is_left_alone(api: TestClient, backend: Backend) -> None:
+    first = await backend.create_job(name="a")
+    await statuses(api, change("delete", "a"), create("a"))
+    assert await statuses(api, change("delete", "a", job_id=first, version=1)) == [412]
+    assert states(backend) == {"a": False}
+
+
+async def test_nothing_is_tried_after_an_outage(api: TestClient, backend: Backend) -> None:
+    async def fail(*_: Any) -> None:
+        raise Unavailable
+
+    backend.intercept("jobs.change_many", fail)
+    assert await statuses(api, create("a"), change("pause", "a"), create("b")) == [200, 503, 503]
+    assert states(backend) == {"a": False}
+
+
+async def test_each_change_needs_its_own_role_and_is_audited(backend: Backend) -> None:
+    await backend.create_job(name="a", team="blue")
+    await backend.create_job(name="b", team="red")
+    async with serve(backend, access=Access(requires_tokens=True)) as api:
+        changes = [change("pause", "a"), change("pause", "b", team="red"), change("delete", "a"), create("c")]
+        changes.append({"operation": "put_team", "name": "blue", "body": {"max_jobs": 9}})
+        assert await statuses(api, *changes, headers=await backend.auth("operator", "blue")) == [200, *[403] * 4]
+        audit = await (await api.get("/v1/audit", headers=await backend.auth())).json()
+    assert states(backend) == {"a": True, "b": False}
+    assert [entry["outcome"] for entry in audit["items"] if "pause" in entry["verb"]] == ["ok"]
