@@ -48,7 +48,7 @@ SERVER_FIELDS = frozenset(
     }
 )
 """Fields set by the server. They appear in `-o yaml` exports and are ignored on apply."""
-PROGRESS_FIELDS = ("runs_used", "finished")
+PROGRESS_FIELDS = ("runs_used", "finished", "previous_success_due_at")
 """Fields that describe the work that a job has done. They apply only to a new job."""
 STATES = ("active", "paused")
 STAND_IN = "x" * len(PLACEHOLDER)
@@ -83,6 +83,11 @@ class DesiredJob:
     def has_secret(self) -> bool:
         """Return True if the manifest has a literal credential whose change a diff cannot see."""
         return any(one.can_change_unseen for one in self.new_secrets)
+
+
+def progress_of(job: Json) -> dict[str, Any]:
+    """Return the fields that keep a new job from repeating the work of `job`."""
+    return {name: job[name] for name in PROGRESS_FIELDS if job.get(name)}
 
 
 def job_key(body: Any, team: str | None) -> tuple[str, str] | None:
@@ -251,29 +256,6 @@ def merge_patch(old: Json, new: Json) -> dict[str, Any]:
         elif not is_same(before, value):
             patch[name] = value
     return patch
-
-
-def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
-    """Return a patch that updates the job but keeps its secret. Raises Invalid if a patch cannot express it."""
-    old = {name: current[name] for name in desired.definition if name in current}
-    new = with_texts(_as_stored(desired, current), {one.keys: one.value for one in desired.new_secrets})
-    patch = merge_patch(old, new)
-    if desired.definition["target"]["type"] != current["target"]["type"]:
-        patch["target"] = new["target"]  # The server keeps no field of the old type.
-    if "interval_mode" in patch:
-        patch["interval_mode"] = desired.request.get("interval_mode")  # With null, the server chooses.
-    if (delay_s := desired.request.get("run_in")) is not None:
-        patch |= {"run_at": None, "run_in": delay_s}
-    if "args" in patch and _has_null(desired.definition["args"]):
-        message = "cannot contain null while signing_secret is a masked placeholder; provide the actual secret"
-        raise Invalid(errors=[FieldError(path="args", message=message)])
-    return patch
-
-
-def _has_null(value: Any) -> bool:
-    """Return True if a null is nested inside `value`. A top-level null is the default and does not count."""
-    members = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
-    return any(member is None or _has_null(member) for member in members)
 
 
 def format_diff(changes: Sequence[Change]) -> Iterator[str]:

@@ -110,9 +110,10 @@ def _with_defaults(document: Document, layers: Sequence[Document], team: str | N
     if kind_of(document) == GROUP:
         shared = {name: value for name, value in shared.items() if name == "team"}
     body = _merged(shared, document.body)
+    has_team = "team" in body
     if team:
         body.setdefault("team", team)
-    return replace(document, body=body, defaults=layers[::-1])
+    return replace(document, body=body, defaults=layers[::-1], has_team=has_team)
 
 
 def _merged(shared: dict[str, Any], own: dict[str, Any], path: str = "") -> dict[str, Any]:

@@ -1,16 +1,17 @@
 """The files that `job apply` reads, and the jobs that belong to them.
 
-A job's `source` names its set of files, as in `files:github.com/acme/shop`, and its first key is its file's path in
+A job's *record* names its set of files, as in `files:github.com/acme/shop`, and its first key is its file's path in
 that set. Neither depends on where a repository is checked out. The second key is the job's `team/name` in that file,
-because a copy of a job has the same `source`.
+because a copy of a job has the same record.
 """
 
 import os
 import re
 import socket
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -22,15 +23,7 @@ ANONYMOUS = PREFIX + STANDARD_INPUT
 GIT_TIMEOUT_S = 10
 _REMOTE = re.compile(r"(?:\w[\w+.-]*://)?(?:.*@)?(?P<host>[^:/]+)(?::\d+/|:/?|/)(?P<path>[^?#]*).*")
 
-
-def is_from_files(source: Any) -> bool:
-    """Return whether a job's or manifest's `source` was set by `job apply`."""
-    return isinstance(source, dict) and str(source.get("name")).startswith(PREFIX)
-
-
-def is_original(job: Mapping[str, Any]) -> bool:
-    """Return whether a job has the team and name that its file gave it, unlike a copy."""
-    return list(job["source"]["keys"][1:]) == [f"{job['team']}/{job['name']}"]
+type Record = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,8 +52,8 @@ class FileSet:
         """The source names of the files."""
         return sorted({place.name for place in self._places})
 
-    def source_of(self, file: str, team: str, name: str) -> dict[str, Any]:
-        """Return the `source` of a job in one of the files."""
+    def record_of(self, file: str, team: str, name: str) -> Record:
+        """Return the record of a job in one of the files."""
         set_name, path = self._locate(file)
         return {"name": set_name, "keys": [path, f"{team}/{name}"], "digests": {}}
 
@@ -72,31 +65,46 @@ class FileSet:
                 return place.name, os.fsencode(path.relative_to(place.root)).decode(errors="replace")
         return PREFIX + (self._name or STANDARD_INPUT), STANDARD_INPUT
 
-    def owned(self, sources: Sequence[dict[str, Any]]) -> list[bool]:
-        """Return, for each source, whether its file was read or has left a directory that was. Raises ManifestError."""
-        read = {Path(file) for place in self._places for file in manifest_files(str(place.path), self._is_recursive)}
+    @cached_property
+    def _read(self) -> set[Path]:
+        return {Path(file) for place in self._places for file in manifest_files(str(place.path), self._is_recursive)}
 
-        def owns(place: _Place, key: str) -> bool:
-            path = place.root / key
+    def _paths_of(self, record: Record) -> list[tuple[_Place, Path]]:
+        """Return the arguments that are in a record's set, each with the path that its file has there."""
+        name, key = record["name"], record["keys"][0]
+        return [(place, place.root / key) for place in self._places if place.name == name and key != STANDARD_INPUT]
+
+    def owns(self, record: Record) -> bool:
+        """Return whether a record's file was read, or has left a directory that was. Raises ManifestError."""
+        for place, path in self._paths_of(record):
             is_below = path.is_relative_to(place.path) if self._is_recursive else path.parent == place.path
-            return key != STANDARD_INPUT and (path in read or (is_below and not os.path.lexists(path)))
+            if path in self._read or (is_below and not os.path.lexists(path)):
+                return True
+        return False
 
-        return [
-            any(place.name == source["name"] and owns(place, source["keys"][0]) for place in self._places)
-            for source in sources
-        ]
+    def abandoned_in(self, record: Record) -> Path | None:
+        """Return what is left of the folder of a deleted file that was beside or below an argument.
 
-    def includes(self, source: dict[str, Any], file: str) -> bool:
-        """Return whether `file` is in the set of a job's `source`. A copy elsewhere on this host is not."""
+        A shell pattern such as `jobs/*` no longer yields what was deleted, so the arguments do not show it.
+        """
+        for place, path in self._paths_of(record):
+            if not os.path.lexists(path):
+                folder = next(parent for parent in path.parents if parent.is_dir())
+                if folder == place.path.parent or folder.is_relative_to(place.path):
+                    return folder
+        return None
+
+    def includes(self, record: Record, file: str) -> bool:
+        """Return whether `file` is in the set of a job's record. A copy elsewhere on this host is not."""
         folders = [place.path if place.path.is_dir() else place.path.parent for place in self._places]
-        is_near = any(Path("/", source["keys"][0]).is_relative_to(folder) for folder in folders)
-        return source["name"] == self._locate(file)[0] and (is_near or source["name"] != _host_source())
+        is_near = any(Path("/", record["keys"][0]).is_relative_to(folder) for folder in folders)
+        return record["name"] == self._locate(file)[0] and (is_near or record["name"] != _host_source())
 
-    def is_part_of(self, source: dict[str, Any], file: str) -> bool:
-        """Return whether a job's `source` shows that `file` is in a subfolder of a set that was named before."""
-        (name, path), key = self._locate(file), source["keys"][0]
+    def is_part_of(self, record: Record, file: str) -> bool:
+        """Return whether a job's record shows that `file` is in a subfolder of a set that was named before."""
+        (name, path), key = self._locate(file), record["keys"][0]
         is_deeper = key.endswith(f"/{path}") and str(file_path(file)).endswith(f"/{key}")
-        return source["name"] == name and is_deeper
+        return record["name"] == name and is_deeper
 
 
 def is_pipe(file: str) -> bool:

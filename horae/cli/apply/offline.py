@@ -5,7 +5,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.apply.command import error_line, file_options, warn_of_subfolders
+from horae.cli.apply.command import file_options, warn_of_subfolders
+from horae.cli.apply.report import error_line
 from horae.cli.support.api import CommandFailed
 from horae.cli.support.output import Json, output_option, sanitize, show
 

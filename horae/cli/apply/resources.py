@@ -1,14 +1,15 @@
 """Manifests that declare a team, a calendar or a group."""
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
 from horae.cli.apply.diff import has_secret
 from horae.cli.apply.documents import CALENDAR, GROUP, KINDS, TEAM, kind_of
 from horae.cli.support.api import FORBIDDEN, if_found
+from horae.cli.support.changes import Step
 from horae.cli.support.manifests import Document
 from horae.cli.support.output import Json
 from horae_sdk import AsyncClient, Refused
@@ -40,9 +41,9 @@ class Resource:
     definition: dict[str, Any]
 
     @property
-    def step(self) -> Json:
-        """The write as a change of POST /v1/changes:validate."""
-        return {"operation": f"put_{self.kind.lower()}", "name": self.name, "body": self.request}
+    def step(self) -> Step:
+        """The write as a step of a dry run."""
+        return cast("Step", {"operation": f"put_{self.kind.lower()}", "name": self.name, "body": self.request})
 
     def is_used_by(self, job: Json) -> bool:
         """Return whether a job's definition refers to this resource."""
@@ -55,6 +56,14 @@ class Resource:
         if current is None:
             return list(differences("", {}, {k: v for k, v in self.definition.items() if k in self.request}))
         return list(differences("", {name: current.get(name) for name in self.definition}, self.definition))
+
+    def check_nothing_is_lost(self, changes: Sequence[Change]) -> None:
+        """Raise Invalid if a team's manifest has only its name, and would reset settings by `changes`."""
+        if self.kind == TEAM and not self.request and changes:
+            fields = list(dict.fromkeys(change.path.partition(".")[0] for change in changes))
+            lost = f"has no settings, so it would clear the team's {', '.join(fields)}"
+            default = msgspec.json.encode(self.definition[fields[0]]).decode()
+            raise Invalid.of_field("", f"{lost}. Add them here or, to clear them all, write `{fields[0]}: {default}`")
 
     def may_differ_unseen(self, current: Json) -> bool:
         """Return whether a write can matter without a diff: secrets are masked, and a team may have only jobs."""

@@ -5,17 +5,16 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from horae.cli.apply.command import COMPLETED, NEW_TEAM
 from horae.cli.apply.diff import DesiredJob, diff_job, read_desired
-from horae.cli.apply.execute import CONCURRENT_REQUESTS, VERSION_CONFLICT, check_teams
+from horae.cli.apply.report import COMPLETED, NEW_TEAM
+from horae.cli.apply.teams import check_teams
 from horae.cli.apply.writes import (
+    VERSION_CONFLICT,
+    Chain,
     DryRun,
     create_job,
     errors_of,
     format_errors,
-    raise_problem,
-    step,
-    try_steps,
     validate_new_job,
     write,
 )
@@ -23,6 +22,7 @@ from horae.cli.imports.entry import Imported, Outcome, Scope
 from horae.cli.imports.merge import digest, digests_of, merge
 from horae.cli.imports.options import ImportOptions
 from horae.cli.support.api import for_each
+from horae.cli.support.changes import raise_problem, step, try_steps
 from horae.cli.support.effects import effects_of
 from horae.cli.support.output import Json
 from horae_sdk import AsyncClient, NoQuorum, Refused
@@ -31,6 +31,8 @@ from node.interface.errors import Invalid
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import NAME_LENGTH_MAX
 
+CONCURRENT_REQUESTS = 8
+"""Enough concurrent requests to share Raft commits without overloading a node."""
 SUFFIX_LENGTH = 6
 UPGRADE_REQUIRED = "urn:horae:error:upgrade-required"
 
@@ -141,11 +143,13 @@ class Reconciler:
         async def delete(item: Outcome) -> None:
             assert item.job is not None
             if self.options.dry_run:
-                [result] = await try_steps(self.client, [step("delete_job", item.job)])
-                raise_problem(result)
+                [tried] = await try_steps(self.client, [step("delete_job", item.job)])
+                raise_problem(tried)
+                effects = effects_of(tried)
             else:
-                result = await self.client.delete_job_by_id(item.job["job_id"], version=item.job["version"])
-            item.result, item.job = "pruned", {**item.job, **effects_of(result)}
+                deleted = await self.client.delete_job_by_id(item.job["job_id"], version=item.job["version"])
+                effects = effects_of(deleted)
+            item.result, item.job = "pruned", {**item.job, **effects}
 
         await _for_each(outcomes, delete)
 
@@ -211,7 +215,7 @@ class Reconciler:
             steps.append(step("patch_job", job, merged.patch | {"source": source | {"digests": digests}}))
         if merged.resumes:
             steps.append(step("resume_job", job))
-        item.job = await write(self.client, desired, job, steps, self._dry_run)
+        item.job = await write(self.client, Chain(desired, job, steps), self._dry_run)
         item.changes = merged.changes
         if desired.has_secret and self.options.dry_run:
             entry.notes.append("a dry run cannot compare a credential with the stored one, which an import replaces")

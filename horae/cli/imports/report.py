@@ -7,8 +7,8 @@ from typing import Any, get_args
 
 import click
 
-from horae.cli.apply.command import RESULT_COLORS, summary_line
 from horae.cli.apply.diff import format_diff
+from horae.cli.apply.report import RESULT_COLORS, summary_line
 from horae.cli.imports.entry import Imported, Outcome, Result
 from horae.cli.imports.options import ImportOptions
 from horae.cli.imports.reconcile import manifest_of

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from horae.cli.apply.command import NEW_TEAM
+from horae.cli.apply.report import NEW_TEAM
 from horae.cli.job.selection import Selection, selection_options
 from horae.cli.support.api import CommandFailed, call, client_options, find_job, optional
 from horae.cli.support.connection import server_option
@@ -100,8 +100,7 @@ def update(
       horae job update nightly-report --header 'X-Env: prod' --unset label.legacy
       horae job update export --image registry.example/export:5
     """
-    from horae.cli.apply.execute import TRIES_MAX, VERSION_CONFLICT
-    from horae.cli.apply.writes import format_errors
+    from horae.cli.apply.writes import TRIES_MAX, VERSION_CONFLICT, format_errors
     from horae.cli.job.manifest import change_job, show_outcome
     from horae_sdk import Refused
     from node.interface.errors import Invalid
@@ -248,10 +247,9 @@ def edit(server: str, output: str | None, team: str | None, job: str) -> None:
 def export(server: str, output: str, selection: Selection) -> None:
     """Print jobs as manifests for `horae job apply`.
 
-    Defaults and statistics are omitted. `state: paused`, `runs_used` and `finished` keep a new cluster from running
-    what is paused or done. Literal credentials cannot be read back, so they appear as placeholders. Applying a
-    placeholder keeps the job's stored value, but cannot create a job. References such as ${secret:NAME} are exported
-    as they are.
+    Defaults and statistics are omitted. `state: paused` and the job's progress keep a new cluster from running what
+    is paused or done. Literal credentials cannot be read back, so they appear as placeholders. Applying a placeholder
+    keeps the job's stored value, but cannot create a job. References such as ${secret:NAME} are exported as they are.
 
     \b
     Examples:
@@ -260,13 +258,14 @@ def export(server: str, output: str, selection: Selection) -> None:
       horae job export --team billing
       horae job export --all -o json
     """
+    from horae.cli.apply.diff import progress_of
     from horae.cli.job.manifest import manifest_of, masked_paths
 
     jobs = call(server, selection.jobs)
     if not jobs:
         raise CommandFailed("No jobs match the selection.")
     manifests = [
-        manifest_of(job) | _timeout(job) | _interval_mode(job) | _pause(job) | _progress(job) | _source(job)
+        manifest_of(job) | _timeout(job) | _interval_mode(job) | _pause(job) | progress_of(job) | _source(job)
         for job in jobs
     ]
     if output == "json":
@@ -306,11 +305,6 @@ def _pause(job: Json) -> dict[str, Any]:
     if job["paused_at"] is None:
         return {}
     return {"state": "paused"} | {name: job[name] for name in ("pause_reason", "paused_until") if job.get(name)}
-
-
-def _progress(job: Json) -> dict[str, Any]:
-    """Return the fields that keep a job from repeating its work when the manifest creates it."""
-    return {name: job[name] for name in ("runs_used", "finished") if job[name]}
 
 
 def _source(job: Json) -> dict[str, Any]:

@@ -11,8 +11,7 @@ from typing import Any
 import click
 
 from horae.cli.apply.diff import format_diff
-from horae.cli.apply.execute import TRIES_MAX, VERSION_CONFLICT
-from horae.cli.apply.writes import format_errors
+from horae.cli.apply.writes import TRIES_MAX, VERSION_CONFLICT, format_errors
 from horae.cli.job.manifest import Outcome, change_job, manifest_of, merge
 from horae.cli.support.api import TARGET_NOT_GRANTED, CommandFailed, call
 from horae.cli.support.manifests import dump_yaml, read_manifests

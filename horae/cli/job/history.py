@@ -111,8 +111,8 @@ def rollback(server: str, output: str | None, team: str | None, job: str, number
       horae job rollback nightly-report
       horae job rollback nightly-report 3 --dry-run
     """
-    from horae.cli.apply.writes import raise_problem, step, try_steps
     from horae.cli.job.manifest import Outcome, show_outcome
+    from horae.cli.support.changes import raise_problem, step, try_steps
 
     async def work(client: AsyncClient) -> tuple[int, Outcome]:
         found: Json = await find_job(client, job, team)

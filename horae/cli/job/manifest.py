@@ -7,10 +7,9 @@ from typing import Any, NamedTuple
 import click
 
 from horae.cli.apply.diff import diff_job, format_diff, read_desired
-from horae.cli.apply.file_set import is_from_files, is_original
+from horae.cli.apply.ownership import file_of, is_original
 from horae.cli.apply.writes import DryRun, update_job
-from horae.cli.job.state import warn_not_effective
-from horae.cli.support.effects import effects_of, format_effects, show_warnings
+from horae.cli.support.effects import effects_of, format_effects, show_warnings, warn_not_effective
 from horae.cli.support.job_options import job_flags
 from horae.cli.support.output import Json, format_next_run, sanitize, show
 from horae_sdk import AsyncClient
@@ -135,6 +134,6 @@ def show_outcome(outcome: Outcome, output: str | None, *, note: str = "") -> Non
         show_warnings(job, job["name"])
     if not value["effective"]:
         warn_not_effective()
-    if outcome.changes and is_from_files(job.get("source")) and is_original(job):
-        file = "a manifest" if (path := job["source"]["keys"][0]) == "-" else sanitize(path)
+    if outcome.changes and (record := file_of(job["source"])) and is_original(job):
+        file = "a manifest" if (path := record["keys"][0]) == "-" else sanitize(path)
         click.echo(f"warning: {file} manages this job. Make it match, or the next `job apply` undoes this.", err=True)

@@ -1,4 +1,4 @@
-"""Select jobs by name, by label or all at once, and apply an operation to many of them."""
+"""Select jobs by name, by label or all at once."""
 
 import functools
 from collections.abc import Callable

@@ -1,46 +1,24 @@
 """The `horae job` commands that pause, resume, release and delete jobs."""
 
-import sys
-from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from horae.cli.job.bulk import BulkOperation
 from horae.cli.job.selection import Selection, selection_options
-from horae.cli.support.api import (
-    UNAUTHORIZED,
-    CommandFailed,
-    call,
-    client_options,
-    find_job,
-    for_each,
-    format_rejection,
-)
-from horae.cli.support.effects import effects_of, format_effects
+from horae.cli.support.api import call, client_options, find_job
+from horae.cli.support.effects import format_effects, warn_not_effective
 from horae.cli.support.options import job_argument, key_option, team_option, version_option
-from horae.cli.support.output import (
-    PROGRESS_MIN_ITEMS,
-    Json,
-    cell,
-    format_next_run,
-    format_time,
-    progress,
-    sanitize,
-    show,
-)
+from horae.cli.support.output import Json, cell, format_next_run, format_time, show
 from horae.cli.support.times import parse_end
 from node.base.clock import SystemClock, unix_ms
 from node.base.durations import parse_duration, terms_of
-from node.base.wording import plural
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient
 
 _dry_run_option = click.option("--dry-run", is_flag=True, help="List the jobs that would change without changing them.")
-
-CONFIRMATION_NAMES_MAX = 20
 
 
 def _parse_until(context: click.Context, parameter: click.Parameter, text: str | None) -> str | None:
@@ -88,12 +66,12 @@ def pause(server: str, output: str | None, selection: Selection, dry_run: bool, 
             return True
         return current is not None and (until is None or _end_ms(until) > unix_ms(current))
 
-    operation = BulkOperation(
-        result="paused",
-        change=lambda client, job: client.pause_job(job["job_id"], **options),
-        is_needed=is_needed,
-    )
-    _change_state(server, output, selection, operation, options, is_dry_run=dry_run)
+    if _is_bulk(selection, options, is_dry_run=dry_run):
+        body = {name: options[name] for name in ("reason", "until")}
+        operation = BulkOperation(result="paused", operation="pause_job", body=body, is_needed=is_needed)
+        operation.run(server, selection, output, is_dry_run=dry_run)
+    else:
+        _change_one(server, output, selection, "paused", lambda client, job_id: client.pause_job(job_id, **options))
 
 
 @click.command()
@@ -120,13 +98,15 @@ def resume(server: str, output: str | None, selection: Selection, dry_run: bool,
       horae job resume nightly-report --from paused_at
       horae job resume -l db=orders,env=prod
     """
-    operation = BulkOperation(
-        result="resumed",
-        change=lambda client, job: client.resume_job(job["job_id"], **options),
-        is_needed=lambda job: job["paused_at"] is not None,
-        trial=("resume_job", {"from": options["from_"]}),
-    )
-    _change_state(server, output, selection, operation, options, is_dry_run=dry_run)
+    if _is_bulk(selection, options, is_dry_run=dry_run):
+        BulkOperation(
+            result="resumed",
+            operation="resume_job",
+            body={"from": options["from_"]},
+            is_needed=lambda job: job["paused_at"] is not None,
+        ).run(server, selection, output, is_dry_run=dry_run)
+    else:
+        _change_one(server, output, selection, "resumed", lambda client, job_id: client.resume_job(job_id, **options))
 
 
 @click.command()
@@ -173,12 +153,9 @@ def delete(
       horae job delete -l env=staging --team billing --yes
     """
     if _is_bulk(selection, {"version": version}, is_dry_run=dry_run):
-        BulkOperation(
-            result="deleted",
-            change=lambda client, job: client.delete_job_by_id(job["job_id"], version=job["version"]),
-            question=None if yes else "Delete",
-            trial=("delete_job", {}),
-        ).run(server, selection, output, is_dry_run=dry_run)
+        question = None if yes else "Delete"
+        operation = BulkOperation(result="deleted", operation="delete_job", question=question, requires_version=True)
+        operation.run(server, selection, output, is_dry_run=dry_run)
         return
 
     async def work(client: AsyncClient) -> tuple[Json, Json]:
@@ -211,135 +188,18 @@ def _is_bulk(selection: Selection, options: Json, *, is_dry_run: bool) -> bool:
     return True
 
 
-def _change_state(
-    server: str, output: str | None, selection: Selection, operation: BulkOperation, options: Json, *, is_dry_run: bool
+def _change_one(
+    server: str,
+    output: str | None,
+    selection: Selection,
+    result: str,
+    change: Callable[[AsyncClient, str], Awaitable[Json]],
 ) -> None:
-    if _is_bulk(selection, options, is_dry_run=is_dry_run):
-        operation.run(server, selection, output, is_dry_run=is_dry_run)
-        return
-
     async def work(client: AsyncClient) -> Json:
         [found] = await selection.jobs(client)
-        return await operation.change(client, found)
+        return await change(client, found["job_id"])
 
     changed = call(server, work)
-    show(changed, output, lambda job: f"{operation.result} {cell(job['name'])}, {_outlook(job)}{format_effects(job)}")
+    show(changed, output, lambda job: f"{result} {cell(job['name'])}, {_outlook(job)}{format_effects(job)}")
     if not changed["effective"]:
         warn_not_effective()
-
-
-@dataclass(kw_only=True)
-class BulkOperation:
-    """An operation on several jobs. `result` names a changed job's result, such as "paused"."""
-
-    result: str
-    change: Callable[[AsyncClient, Json], Awaitable[Json]]
-    is_needed: Callable[[Json], bool] = lambda job: True
-    question: str | None = None
-    """The verb with which to ask for confirmation, such as "Delete"."""
-    trial: tuple[str, Json] | None = None
-    """The operation and body with which a dry run counts the runs that would be dropped."""
-    _items: list[Json] = field(default_factory=list)
-
-    def run(self, server: str, selection: Selection, output: str | None, *, is_dry_run: bool) -> None:
-        """Change the jobs and print the results, even after an interruption. Exits with 1 if any job failed."""
-
-        def on_unknown(name: str, error: str) -> None:
-            self._items.append(_item({"team": selection.team, "name": name}, "failed", error=error))
-
-        jobs = call(server, lambda client: selection.jobs(client, on_unknown))
-        if not jobs and not self._items:
-            raise CommandFailed("No jobs match the selection.")
-        total = len(jobs) + len(self._items)
-        self._items += [_item(job, "unchanged") for job in jobs if not self.is_needed(job)]
-        jobs = [job for job in jobs if self.is_needed(job)]
-        if jobs and self.question is not None and not is_dry_run:
-            _confirm(self.question, jobs)
-        try:
-            if is_dry_run:
-                call(server, lambda client: self._try_all(client, jobs))
-            else:
-                call(server, lambda client: self._change_all(client, jobs))
-        finally:
-            self._report(total, output, is_dry_run=is_dry_run)
-        if any(item["result"] == "failed" for item in self._items):
-            raise SystemExit(CommandFailed.exit_code)
-
-    async def _try_all(self, client: AsyncClient, jobs: Sequence[Json]) -> None:
-        from horae.cli.apply.writes import step, try_steps
-
-        results: list[Json] = [{}] * len(jobs)
-        if self.trial is not None:
-            operation, body = self.trial
-            results = await try_steps(client, [step(operation, job, body) for job in jobs])
-        self._items += [{**_item(job, self.result), **effects_of(one)} for job, one in zip(jobs, results, strict=True)]
-
-    async def _change_all(self, client: AsyncClient, jobs: Sequence[Json]) -> None:
-        from horae_sdk import NoQuorum, Refused
-
-        async def change(job: Json) -> None:
-            try:
-                changed = await self.change(client, job)
-                self._items.append({**_item(job, self.result, effective=changed["effective"]), **effects_of(changed)})
-            except Refused as rejection:
-                if isinstance(rejection, NoQuorum) or rejection.status == UNAUTHORIZED:
-                    raise
-                self._items.append(_item(job, "failed", error=format_rejection(rejection)))
-            advance()
-
-        with progress("changing jobs", len(jobs), min_total=PROGRESS_MIN_ITEMS) as advance:
-            await for_each(jobs, change)
-
-    def _report(self, total: int, output: str | None, *, is_dry_run: bool) -> None:
-        items = sorted(self._items, key=lambda item: (item["team"] or "", item["name"]))
-        counts = Counter(item["result"] for item in items)
-        summary = {name: counts[name] for name in (self.result, "unchanged", "failed")}
-        summary["not_confirmed"] = total - len(items)
-        show({"dry_run": is_dry_run, "items": items, "summary": summary}, output, lambda done: "\n".join(_lines(done)))
-        for item in items:
-            if item["result"] == "failed":
-                click.echo(f"{click.style('failed', fg='red')} {_name(item)}: {item['error']}", err=True)
-        if not all(item["effective"] for item in items):
-            warn_not_effective()
-
-
-def warn_not_effective() -> None:
-    """Warn that a node has not confirmed a change. It can still start its claimed runs until its session expires."""
-    click.echo("not effective yet: an unresponsive node may still start a run in the next few seconds", err=True)
-
-
-def _item(job: Json, result: str, *, error: str | None = None, effective: bool = True) -> Json:
-    identity = {name: job.get(name) for name in ("team", "name", "job_id")}
-    return {"result": result, **identity, "effective": effective, "error": error}
-
-
-def _name(job: Json) -> str:
-    return sanitize(f"{job['team']}/{job['name']}" if job["team"] else job["name"])
-
-
-def _lines(done: Json) -> Iterator[str]:
-    def label(result: str) -> str:
-        is_planned = done["dry_run"] and result not in ("unchanged", "failed", "not_confirmed")
-        return f"would be {result}" if is_planned else result.replace("_", " ")
-
-    for item in done["items"]:
-        if item["result"] != "failed":
-            yield f"{label(item['result'])} {_name(item)}{format_effects(item)}"
-    counts = ", ".join(f"{count} {label(name)}" for name, count in done["summary"].items() if count)
-    yield ("dry run: " if done["dry_run"] else "") + counts + format_effects(effects_of(*done["items"]))
-
-
-def _confirm(verb: str, jobs: Sequence[Json]) -> None:
-    """Ask for confirmation. Raises Abort, or UsageError if nobody can answer."""
-    question = f"{verb} {plural(len(jobs), 'job')}?"
-    if not is_interactive():
-        raise click.UsageError(f"{question} Input is not interactive, so pass --yes, or list them with --dry-run.")
-    for job in jobs[:CONFIRMATION_NAMES_MAX]:
-        click.echo(f"  {_name(job)}", err=True)
-    if len(jobs) > CONFIRMATION_NAMES_MAX:
-        click.echo(f"  and {len(jobs) - CONFIRMATION_NAMES_MAX} more (--dry-run lists them all)", err=True)
-    click.confirm(question, abort=True, err=True)
-
-
-def is_interactive() -> bool:
-    return sys.stdin is not None and sys.stdin.isatty()

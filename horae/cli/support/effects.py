@@ -29,3 +29,8 @@ def show_warnings(job: Json, name: object) -> None:
 
     for warning in job_warnings(job.get("args"), job.get("schedule"), job):
         click.echo(sanitize(f"warning: {name}: {warning}"), err=True)
+
+
+def warn_not_effective() -> None:
+    """Warn that a node has not confirmed a change. It can still start its claimed runs until its session expires."""
+    click.echo("not effective yet: an unresponsive node may still start a run in the next few seconds", err=True)

@@ -45,6 +45,8 @@ class Document:
     lines: Mapping[str, int] = field(default_factory=dict)
     defaults: Sequence[Document] = ()
     """The documents whose fields were merged into `body`, nearest first."""
+    has_team: bool = True
+    """False if neither the file nor its defaults name a team, so that any in `body` comes from the caller."""
 
     def at(self, path: str) -> str:
         """Format the location of a field, such as 'jobs.yaml:2:target.url (line 14)'. It may be in the defaults."""

@@ -9,6 +9,8 @@ from click.testing import CliRunner, Result
 
 from horae.cli.main import main
 from horae.server.settings import ServeSettings
+from httpapi.formats.problem import TooMany
+from httpapi.routes import changes
 from tests.support.httpapi.threaded import Server, serve_in_thread
 
 Horae = Callable[..., Result]
@@ -24,9 +26,9 @@ def server() -> Iterator[Server]:
 def horae(server: Server) -> Horae:
     """A function that runs a `horae` command against `server` and checks its exit code."""
 
-    def run(*arguments: str, exit_code: int = 0, **options: Any) -> Result:
+    def run(*arguments: str, exit_code: int | None = 0, **options: Any) -> Result:
         result = CliRunner(env={"HORAE_URL": server.address}).invoke(main, list(arguments), **options)
-        assert result.exit_code == exit_code, (result.output, result.exception)
+        assert exit_code in (None, result.exit_code), (result.output, result.exception)
         return result
 
     return run
@@ -56,3 +58,18 @@ def served(monkeypatch: pytest.MonkeyPatch) -> list[ServeSettings]:
 
     monkeypatch.setattr("horae.server.serve.run_node", run_node)
     return settings_seen
+
+
+def throttle(monkeypatch: pytest.MonkeyPatch, requests: int) -> list[TooMany]:
+    """Answer this many requests to /v1/changes with 429, as a rate limit does. Return the answers that are left."""
+    left = [TooMany("Slow down.", retry_after_s=1) for _ in range(requests)]
+    groups = changes._groups
+
+    def limited(items: Any) -> Any:
+        if left:
+            raise left.pop()
+        return groups(items)
+
+    monkeypatch.setattr(changes, "_groups", limited)
+    monkeypatch.setattr("horae.cli.support.throttling.THROTTLED_WAIT_S", 0)
+    return left

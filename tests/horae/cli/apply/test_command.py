@@ -195,8 +195,8 @@ def test_prune_prompts_on_a_terminal(horae: Horae, file: Path, monkeypatch: pyte
     file.write_text(JOBS)
     monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda self: True, raising=False)
     prune_args = ("job", "apply", "-f", str(file), "--prune", "--team", "billing", "-o", "json")
-    result = horae(*prune_args, input="n\n")
-    assert "  - billing/old" in result.stderr and "Nothing was pruned." in result.stderr
+    result = horae(*prune_args, input="n\n", exit_code=1)
+    assert "  - billing/old" in result.stderr and '"created": 0' in result.stdout
     assert summary(horae(*prune_args, input="y\n"))["pruned"] == 1
 
 
@@ -250,7 +250,8 @@ def test_masked_target_secret_is_preserved(horae: Horae, server: Server, file: P
     [job] = server.backend.jobs()
     assert (job.target.signing_secret, job.target.headers, job.timeout_s) == (SECRET, {"X-Other": "test"}, 5)  # type: ignore[union-attr]
     edit(file, "args: {a: 1}", "args: {a: null}")
-    assert "args" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
+    assert summary(horae("job", "apply", "-f", str(file))) == {"updated": 1}
+    assert json.loads(horae("job", "show", "nightly").stdout)["args"] == {"a": None}
     edit(file, "name: nightly", "name: another")
     assert "target.signing_secret" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
 
@@ -275,16 +276,16 @@ def test_version_conflict_is_retried(horae: Horae, server: Server, file: Path) -
     edit(file, "0 2 * * *", "0 3 * * *")
     tries = []
 
-    async def late(put_job: Any, put: Any) -> Any:
-        tries.append(put.expected_version)
+    async def late(put_many: Any, puts: Any) -> Any:
+        tries.append(puts[0].expected_version)
         if len(tries) == 1:
             raise PreconditionFailed
-        return await put_job(put)
+        return await put_many(puts)
 
-    server.backend.intercept("jobs.put", late)
+    server.backend.intercept("jobs.put_many", late)
     assert summary(horae("job", "apply", "-f", str(file))) == {"updated": 1, "unchanged": 1}
     assert tries == [1, 1]
-    server.backend.intercept("jobs.put", lambda *_, **__: late_always())
+    server.backend.intercept("jobs.put_many", lambda *_, **__: late_always())
     edit(file, "0 3 * * *", "0 4 * * *")
     assert "concurrently" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
 

@@ -7,10 +7,9 @@ from typing import Any
 
 import pytest
 
-from httpapi.formats.problem import TooMany
 from httpapi.middleware.authorization import Access
 from tests.support.examples import EXAMPLES
-from tests.support.horae.cli import Horae, shown_job
+from tests.support.horae.cli import Horae, shown_job, throttle
 from tests.support.httpapi.threaded import Server, serve_in_thread
 
 JOB = {"name": "a", "team": "billing", "schedule": "@every 1h", "target": {"type": "noop"}}
@@ -54,7 +53,8 @@ def assert_both(horae: Horae, documents: list[Any], expected: str, **options: An
         ([TEAM | {"target_types": []}], [COMMAND, TEAM | {"target_types": ["command"]}], "created updated"),
         ([], [COMMAND, TEAM | {"target_types": []}], "!target.type created"),
         ([], [JOB, JOB | {"name": "b"}, TEAM | {"max_jobs": 1}], "!team created created"),
-        ([JOB, TEAM | {"max_jobs": 1}], [JOB | {"name": "b"}, TEAM], "created updated"),
+        ([JOB, TEAM | {"max_jobs": 1}], [JOB | {"name": "b"}, TEAM | {"max_jobs": None}], "created updated"),
+        ([JOB, TEAM | {"max_jobs": 1}], [JOB | {"name": "b"}, TEAM], "! !team"),
         ([JOB | {"idempotency_key": "k"}], [JOB | {"name": "b", "idempotency_key": "k"}], "!"),
         ([], [JOB | {"state": "paused", "pause_reason": "a\nb"}], "!pause_reason"),
         ([JOB | {"state": "paused"}], [JOB | {"name": "b", "renamed_from": "a", "state": "active"}], "updated"),
@@ -155,16 +155,8 @@ def test_no_team_is_created_silently(horae: Horae, command: str, text: str) -> N
 
 
 def test_a_throttled_apply_waits(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("horae.cli.support.throttling.THROTTLED_WAIT_S", 0)
-    errors = [TooMany("Slow down.", retry_after_s=1)]
-
-    async def create(original: Any, *arguments: Any, **options: Any) -> Any:
-        if errors:
-            raise errors.pop()
-        return await original(*arguments, **options)
-
-    server.backend.intercept("jobs.create", create)
-    assert (apply(horae, [JOB]), errors) == ("created", [])
+    left = throttle(monkeypatch, 1)
+    assert (apply(horae, [JOB]), left) == ("created", [])
 
 
 @pytest.mark.parametrize("command", [["validate"], ["apply"], ["apply", "--diff"]])

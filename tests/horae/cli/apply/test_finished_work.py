@@ -63,19 +63,21 @@ def test_a_finished_job_is_created_without_a_tick(
         horae("job", "pause", "beat")
     exported = horae("job", *command, "beat").stdout
     assert (apply(horae, exported), apply(horae, exported, "--server", new.address)) == ("unchanged", "created")
-    assert apply(horae, JOB | fields, "--server", new.address) == "unchanged"
     [job] = new.backend.jobs()
     assert (job.first_due_ms, job.paused_ms is not None) == (None, is_paused)
+    assert apply(horae, JOB | fields, "--server", new.address) == "unchanged"
+    shown = json.loads(horae("job", "show", "beat", "--server", new.address).stdout)
+    assert (shown["finished"], shown["next_run_at"], shown["paused_at"] is not None) == (True, None, is_paused)
 
 
 def test_a_paused_one_off_that_is_due_cannot_fire_before_its_pause(horae: Horae, new: Server) -> None:
     first_ticks, service = [], new.backend.service
 
-    async def pause(original: Any, job_id: str, **options: Any) -> Any:
-        first_ticks.append((await service.jobs.get(job_id))[0].next_run_ms)
-        return await original(job_id, **options)
+    async def pause(original: Any, changes: Any) -> Any:
+        first_ticks.append((await service.jobs.get(changes[0].job_id))[0].next_run_ms)
+        return await original(changes)
 
-    new.backend.intercept("jobs.pause", pause)
+    new.backend.intercept("jobs.change_many", pause)
     apply(horae, JOB | ONE_OFF | {"state": "paused"}, "--server", new.address)
     assert first_ticks[0] > NOW_MS + 10**12 and new.backend.jobs()[0].run_at_ms == NOW_MS + TICK_MS
 

@@ -47,11 +47,11 @@ def test_only_the_jobs_of_the_files_are_pruned(horae: Horae, server: Server, job
     write(jobs / "one.yaml", "a")
     (jobs / "two.yaml").unlink()
     assert "would be pruned default/b\n" in prune(horae, jobs, "--diff", "-o", "table").stdout
-    prune(horae, jobs / "one.yaml")
-    assert names(server) == "a beat c d e"
-    shutil.rmtree(jobs / "sub")
-    prune(horae, jobs, "--team", "default")
+    assert "two.yaml is gone" in prune(horae, jobs / "one.yaml", exit_code=1).stderr
+    prune(horae, jobs)
     assert names(server) == "a beat d e"
+    shutil.rmtree(jobs / "sub")
+    assert f"-R -f {jobs}" in prune(horae, jobs, exit_code=1).stderr
     prune(horae, jobs, "-R")
     assert names(server) == "a beat e"
 
@@ -61,6 +61,8 @@ def test_a_job_that_moved_to_another_file_is_kept(horae: Horae, server: Server, 
     write(jobs / "one.yaml", "a")
     write(jobs / "new.yaml", "b")
     prune(horae, jobs)
+    prune(horae, jobs / "one.yaml", exit_code=1)
+    prune(horae, jobs, "-R")
     prune(horae, jobs / "one.yaml")
     assert names(server) == "a b c d"
 
@@ -105,9 +107,8 @@ def test_an_empty_directory_prunes_nothing_but_an_empty_list_does(horae: Horae, 
     (jobs / "sub/three.yaml").unlink()
     prune(horae, jobs / "sub", "--team", "default", exit_code=1)
     write(jobs / "sub/three.yaml")
-    assert "--team default" in prune(horae, jobs / "sub").stderr
     assert names(server) == "a b c d"
-    prune(horae, jobs / "sub", "--team", "default")
+    prune(horae, jobs / "sub")
     assert names(server) == "a b c"
 
 
@@ -119,13 +120,18 @@ def test_team_and_selector_only_narrow_what_is_pruned(horae: Horae, server: Serv
         prune(horae, tmp_path, "--team", team)
     (tmp_path / "gold.yaml").unlink()
     write(tmp_path / "plain.yaml", "c")
-    prune(horae, tmp_path, "-l", "tier=gold")
+    prune(horae, tmp_path, "-l", "tier=gold", "--team", "ops")
     assert names(server) == "a b b beat c c"
+    prune(horae, tmp_path, "-l", "tier=gold")
+    assert names(server) == "b b beat c c"
+    assert "names no team" in prune(horae, tmp_path, exit_code=1).stderr
 
 
 def test_a_failure_after_validation_stops_pruning(horae: Horae, server: Server, jobs: Path) -> None:
     async def reject(*_: Any, **__: Any) -> None:
         raise NotFound
+
+    list_jobs = server.backend.service.jobs.list
 
     async def interrupt(list_jobs: Any, *, where: Any, **options: Any) -> Any:
         if where.source is not None and options.get("cursor"):
@@ -136,7 +142,8 @@ def test_a_failure_after_validation_stops_pruning(horae: Horae, server: Server, 
     server.backend.intercept("jobs.list", interrupt)
     prune(horae, jobs, exit_code=3)
     write(jobs / "one.yaml", "a", "new")
-    server.backend.intercept("jobs.create", reject)
+    server.backend.service.jobs.list = list_jobs
+    server.backend.intercept("jobs.create_many", reject)
     prune(horae, jobs, exit_code=1)
     assert names(server) == "a b c d"
 
@@ -275,4 +282,4 @@ def test_notice_after_a_return_to_an_earlier_source_is_about_the_other_source(
 def test_confirmation_for_one_job_is_singular(horae: Horae, jobs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True)
     (jobs / "two.yaml").unlink()
-    assert "Delete 1 job " in horae("job", "apply", "-f", str(jobs), "--prune", input="n\n").stderr
+    assert "Delete 1 job " in horae("job", "apply", "-f", str(jobs), "--prune", input="n\n", exit_code=1).stderr

@@ -6,9 +6,8 @@ from typing import Any
 
 import pytest
 
-from httpapi.formats.problem import TooMany
 from node.interface.errors import Unavailable
-from tests.support.horae.cli import Horae, create
+from tests.support.horae.cli import Horae, create, throttle
 from tests.support.httpapi.threaded import Server
 
 
@@ -55,7 +54,7 @@ def test_unclear_selection_changes_nothing(horae: Horae, server: Server, jobs: N
 
 def test_delete_needs_confirmation(horae: Horae, server: Server, jobs: None, monkeypatch: pytest.MonkeyPatch) -> None:
     assert "--yes" in horae("job", "delete", "-l", "env=prod", input="y\n", exit_code=2).stderr
-    monkeypatch.setattr("horae.cli.job.state.is_interactive", lambda: True)
+    monkeypatch.setattr("horae.cli.job.bulk.is_interactive", lambda: True)
     assert "red/b\nDelete 2 jobs?" in horae("job", "delete", "-l", "env=prod", input="\n", exit_code=1).stderr
     assert horae("job", "delete", "a", "--dry-run", "-o", "table").stdout.endswith("dry run: 1 would be deleted\n")
     assert len(server.backend.jobs()) == 3
@@ -81,15 +80,11 @@ def test_unknown_name_does_not_stop_the_others(horae: Horae, server: Server, job
 def test_rate_limit_is_waited_out_and_an_outage_is_reported(
     horae: Horae, server: Server, jobs: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    errors = [Unavailable("No quorum."), *(TooMany("Slow down.", retry_after_s=1) for _ in range(20))]
+    async def unreliable(original: Any, changes: Any) -> Any:
+        return [*await original(changes[:1]), Unavailable("No quorum.")]
 
-    async def unreliable(original: Any, *arguments: Any, **options: Any) -> Any:
-        if errors:
-            raise errors.pop()
-        return await original(*arguments, **options)
-
-    server.backend.intercept("jobs.pause", unreliable)
-    monkeypatch.setattr("horae.cli.support.throttling.THROTTLED_WAIT_S", 0)
+    server.backend.intercept("jobs.change_many", unreliable)
+    throttle(monkeypatch, 20)
     summary = json.loads(horae("job", "pause", "-l", "env=prod", exit_code=3).stdout)["summary"]
     assert (summary["paused"], summary["not_confirmed"]) == (1, 1)
     assert paused(server) in ("a", "b")
@@ -98,10 +93,6 @@ def test_rate_limit_is_waited_out_and_an_outage_is_reported(
 def test_a_lasting_rate_limit_is_reported(
     horae: Horae, server: Server, jobs: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def refuse(*arguments: Any, **options: Any) -> Any:
-        raise TooMany("Slow down.", retry_after_s=1)
-
-    server.backend.intercept("jobs.pause", refuse)
-    monkeypatch.setattr("horae.cli.support.throttling.THROTTLED_WAIT_S", 0)
+    throttle(monkeypatch, 1000)
     monkeypatch.setattr("horae.cli.support.throttling.THROTTLED_FOR_S", 0.01)
     assert json.loads(horae("job", "pause", "-l", "env=prod", exit_code=1).stdout)["summary"]["failed"] == 2

@@ -144,7 +144,7 @@ def test_paused_job_is_recreated_paused_and_with_its_source(horae: Horae) -> Non
     horae("job", "delete", "beat")
     horae("job", "apply", "-f", "-", input=exported)
     job = shown_job(horae, "beat")
-    assert (job["pause_reason"], job["source"]) == ("broken", source)
+    assert (job["pause_reason"], job["source"] | {"file": None}) == ("broken", source | {"file": None})
 
 
 def test_timed_pause_keeps_its_end(horae: Horae) -> None:
@@ -153,17 +153,17 @@ def test_timed_pause_keeps_its_end(horae: Horae) -> None:
     horae("job", "pause", "beat", "--until", end)
     exported = horae("job", "export", "beat").stdout
 
-    def apply(text: str) -> tuple[str, str | None, int]:
+    def apply(text: str) -> tuple[str, str | None, str]:
         horae("job", "apply", "-f", "-", "--dry-run", input=text)
-        horae("job", "apply", "-f", "-", input=text)
+        [item] = json.loads(horae("job", "apply", "-f", "-", input=text).stdout)["items"]
         job = shown_job(horae, "beat")
-        return job["state"], job["paused_until"], job["version"]
+        return job["state"], job["paused_until"], item["result"]
 
-    assert apply(exported) == ("paused", end, 2)
-    assert apply(exported.replace("2034", "2033")) == ("paused", end.replace("2034", "2033"), 3)
-    assert apply(exported.replace("paused_until", "#")) == ("paused", None, 4)
-    assert apply(exported.replace("2034", "2001")) == ("paused", None, 4)
-    assert apply(exported.replace("state: paused", "state: active")) == ("active", None, 5)
+    assert apply(exported) == ("paused", end, "unchanged")
+    assert apply(exported.replace("2034", "2033")) == ("paused", end.replace("2034", "2033"), "updated")
+    assert apply(exported.replace("paused_until", "#")) == ("paused", None, "updated")
+    assert apply(exported.replace("2034", "2001")) == ("paused", None, "unchanged")
+    assert apply(exported.replace("state: paused", "state: active")) == ("active", None, "updated")
     horae("job", "delete", "beat")
     assert apply(exported.replace("'2034", "2034").replace("Z'", "Z"))[:2] == ("paused", end)
     horae("job", "delete", "beat")

@@ -115,13 +115,13 @@ def test_secrets_are_kept_and_replaced_independently(horae: Horae, server: Serve
 
 def test_concurrent_change_is_kept(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
     apply(horae)
-    update_job = AsyncClient.update_job
+    make_changes = AsyncClient.make_changes
 
-    async def update_after_another_client(client: AsyncClient, job_id: str, *spec: Any, **options: Any) -> Any:
-        await client.patch_job(job_id, {"priority": 9})
-        return await update_job(client, job_id, *spec, **options)
+    async def update_after_another_client(client: AsyncClient, changes: Any) -> Any:
+        await client.patch_job(changes[0]["job_id"], {"priority": 9})
+        return await make_changes(client, changes)
 
-    monkeypatch.setattr(AsyncClient, "update_job", update_after_another_client)
+    monkeypatch.setattr(AsyncClient, "make_changes", update_after_another_client)
     horae("job", "update", "a", "--timeout", "9")
     assert manifest_of(shown_job(horae, "a")) == JOB | {"priority": 9, "timeout_s": 9}
 
