@@ -3,6 +3,7 @@
 from bench.burst import Burst
 from bench.creates import Creates, OneOffs
 from bench.failover import Failover
+from bench.files import Files
 from bench.harness.benchmark import Benchmark
 from bench.history.benchmarks import HistoryGrowth, HistoryPages
 from bench.large_table.benchmark import LargeTable
@@ -32,5 +33,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "history": HistoryGrowth(),
     "history-pages": HistoryPages(),
     "workers": Workers(),
+    "files-1k": Files(jobs=1_000),
+    "files-10k": Files(jobs=10_000),
 }
 GROUPS = {"main": MAIN, "all": BENCHMARKS}

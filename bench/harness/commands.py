@@ -13,11 +13,12 @@ from node.launcher.process import HORAE, death_signal
 
 
 async def run_command(
-    env: Environment, cluster: LocalCluster, *arguments: str, exit_codes: Collection[int] = (0,)
+    env: Environment, cluster: LocalCluster | None, *arguments: str, exit_codes: Collection[int] = (0,)
 ) -> tuple[Json, float]:
     """Return the command's JSON output and its duration in seconds. Raises BenchFailed for another exit code."""
     env.progress(f"running horae {' '.join(arguments)}")
-    command = [*HORAE, *arguments, "--server", ",".join(cluster.urls.values()), "--output", "json"]
+    server = [] if cluster is None else ["--server", ",".join(cluster.urls.values())]
+    command = [*HORAE, *arguments, *server, "--output", "json"]
     started = env.clock.monotonic()
     process = await asyncio.create_subprocess_exec(*command, stdout=PIPE, stderr=PIPE, preexec_fn=death_signal())
     output, errors = await process.communicate()
