@@ -16,12 +16,13 @@ import lmdb
 
 from raftlog.base.config import MIB, Identity
 from raftlog.base.errors import LogCorrupted, LogHalted, LogStartError
+from raftlog.base.files import sync_path
 from raftlog.base.interface import Applier
 from raftlog.process import LOCK_NAME, data_dir_locked, database_path, has_old_format
 from raftlog.replica.disk_pressure import used_pages
 from raftlog.storage.corruption import DATA_NAME, LOCKS_NAME, damage_reason, describe_storage_error
 from raftlog.storage.damage import forget_damage, pending_damage, select_database
-from raftlog.storage.disk import LmdbDisk, sync_path
+from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.envelope import proposal_in
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import STORE_ID_BYTES, MetaStore

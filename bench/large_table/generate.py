@@ -19,10 +19,11 @@ from bench.harness.jobs import BATCH_JOBS
 from node.base.clock import Clock
 from node.base.ulid import UlidSource
 from node.policy.validation import admit
+from raftlog.base.files import sync_path
 from raftlog.base.interface import Proposal
 from raftlog.process import database_path
 from raftlog.storage.corruption import DATA_NAME
-from raftlog.storage.disk import LmdbDisk, sync_path
+from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.restore import init_from_state
 from statemachine.machine import Machine
 from statemachine.model.cluster_version import VERSION_MAX

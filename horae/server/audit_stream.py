@@ -25,8 +25,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from httpapi.formats import render
 from node.base.config import ConfigError
 from node.interface.explanations import warning
-from node.runlogs.truncated import replace_file
 from node.session.conditions import Conditions
+from raftlog.base.files import replace_file
 from statemachine.model.records import AuditEntry
 from statemachine.reader import StateReader
 
@@ -158,7 +158,7 @@ class AuditStream:
             self._write_to_node_log()
         else:
             self._write_to_file()
-        replace_file(self._position_file, f"{self._cluster} {self._number}\n".encode())
+        replace_file(self._position_file, f"{self._cluster} {self._number}\n".encode(), is_durable=False)
 
     def _write_to_file(self) -> None:
         """Append to the file. Opening it each time follows any kind of rotation without a signal."""

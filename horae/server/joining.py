@@ -14,12 +14,12 @@ from httpapi.formats.problem import PeerResponseLost
 from httpapi.framework.forwarding import Peers
 from node.base.access_keys import CLUSTER_TOKEN_S, SECRET_BYTES, cluster_token
 from node.base.clock import Clock
-from node.base.files import write_private
 from node.base.keyring import KeyStore
 from node.interface.access import CALLER, CLUSTER_KEY, Caller
 from node.interface.errors import Conflict
 from node.interface.joining import NodeFiles
 from node.service.cluster.service import Cluster
+from raftlog.base.files import write_private
 from raftlog.base.interface import Log
 
 REQUEST_NAME = "joining"

@@ -12,7 +12,7 @@ from cryptography import x509
 
 from horae.server.authority import CertificateAuthority, alternative_names
 from horae.server.settings import ServeSettings
-from node.base.files import write_private
+from raftlog.base.files import write_private
 from raftlog.transport.tls_files import TlsFilesError, WatchedFiles
 
 LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from raftlog.storage.disk import sync_path
+from raftlog.base.files import sync_path
 from statemachine.model.history_files import HistoryFile
 
 FOLDER_NAME = "history"

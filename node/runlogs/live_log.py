@@ -12,7 +12,8 @@ from pathlib import Path
 
 from node.interface.runs import LogPiece
 from node.runlogs.threads import in_order
-from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog, replace_file
+from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog
+from raftlog.base.files import replace_file
 
 FLUSH_BYTES = 64 * 1024
 """Buffered bytes at which the start of the output (the head) is written to disk."""
@@ -53,7 +54,7 @@ class LiveFiles:
     def save_tail(self, offset: int, data: bytes) -> None:
         """Replace the tail file atomically. `offset` is the tail's position in the full output."""
         self._folder.mkdir(parents=True, exist_ok=True)
-        replace_file(self._tail, offset.to_bytes(8, "big") + data)
+        replace_file(self._tail, offset.to_bytes(8, "big") + data, is_durable=False)
 
     def read_head(self, offset: int, size: int) -> bytes:
         with self._head.open("rb") as file:

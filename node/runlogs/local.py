@@ -18,7 +18,8 @@ from threading import Lock
 from node.runlogs.live_log import LiveFiles
 from node.runlogs.segments import BLOCK_BYTES, SEGMENT_BYTES_MAX, LogSegments, disk_usage
 from node.runlogs.segments import SUFFIX as SEGMENT_SUFFIX
-from node.runlogs.truncated import TruncatedLog, decode_log, encode_log, replace_file
+from node.runlogs.truncated import TruncatedLog, decode_log, encode_log
+from raftlog.base.files import replace_file
 
 FOLDERS_PRUNED_MAX = 16
 """Maximum number of folders that one `prune` call deletes."""
@@ -82,7 +83,7 @@ class LogFolder:
         data = encode_log(log)
         path = self._file(run_id, attempt)
         path.parent.mkdir(parents=True, exist_ok=True)
-        replace_file(path, data)
+        replace_file(path, data, is_durable=False)
         self._add_usage(path.parent.name, disk_usage(len(data)))
         if team and len(data) > LARGE_BYTES:
             with self._lock:
@@ -137,7 +138,7 @@ class LogFolder:
                 data = self._read(run_id, attempt)  # Part of a segment cannot be linked, so copy it.
                 if data is None:
                     raise FileNotFoundError("the log is not stored on this node") from None
-                replace_file(queued, data)
+                replace_file(queued, data, is_durable=False)
         return path.name
 
     def queued_uploads(self) -> list[str]:

@@ -22,7 +22,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from threading import Lock
 
-from node.runlogs.truncated import CorruptLog, replace_file
+from node.runlogs.truncated import CorruptLog
+from raftlog.base.files import replace_file
 
 MAGIC = b"horae-log-segment 1\n"
 """File header. The number is the format version."""
@@ -209,7 +210,7 @@ class Segment:
             self.size = 0
             return
         records = (data[location.offset : location.offset + location.size] for location in index.values())
-        replace_file(self.path, MAGIC + b"".join(records))
+        replace_file(self.path, MAGIC + b"".join(records), is_durable=False)
         self.open()
 
 

@@ -3,12 +3,10 @@
 A stored log is a standard gzip file whose header comment records the head length and the omitted byte count.
 """
 
-import contextlib
 import re
 import struct
 import zlib
 from dataclasses import dataclass
-from pathlib import Path
 
 HEAD_BYTES_MAX = 768 * 1024
 """Bytes retained from the start of the output."""
@@ -102,15 +100,3 @@ def decode_log(data: bytes) -> TruncatedLog:
     head_length, cut_bytes = int(found[1]), int(found[2])
     tail = text[head_length + len(truncation_marker(cut_bytes)) :]
     return TruncatedLog(head=text[:head_length], tail=tail, cut_bytes=cut_bytes)
-
-
-def replace_file(path: Path, data: bytes) -> None:
-    """Write a file atomically, without fsync. Raises OSError."""
-    temporary = path.with_name(path.name + ".new")
-    try:
-        temporary.write_bytes(data)
-        temporary.replace(path)
-    except OSError:
-        with contextlib.suppress(OSError):
-            temporary.unlink(missing_ok=True)
-        raise

@@ -14,8 +14,8 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+from raftlog.base.files import replace_file, sync_path
 from raftlog.base.interface import REASON_LENGTH_MAX, Damage
-from raftlog.storage.disk import sync_path
 
 DATABASE_NAME: Final = "db"
 """The LMDB directory within the data directory."""
@@ -28,15 +28,8 @@ REBUILT_MARKER: Final = "rebuilt"
 def report_damage(data_dir: Path, reason: str) -> None:
     """Durably record that the database in use is damaged. The caller must stop using it. Raises OSError."""
     _remove(data_dir / REBUILD_NAME)  # It is the damaged database, or the remains of an abandoned rebuild.
-    partial = data_dir / f"{DAMAGED_MARKER}.{os.getpid()}"  # Both processes may report at once.
-    try:
-        with partial.open("wb") as file:
-            file.write(" ".join(reason.split())[:REASON_LENGTH_MAX].encode(errors="replace") + b"\n")
-            file.flush()
-            os.fsync(file.fileno())
-        _rename(partial, data_dir / DAMAGED_MARKER)
-    finally:
-        partial.unlink(missing_ok=True)
+    line = " ".join(reason.split())[:REASON_LENGTH_MAX]
+    replace_file(data_dir / DAMAGED_MARKER, line.encode(errors="replace") + b"\n")
 
 
 def pending_damage(data_dir: Path) -> Damage | None:

@@ -46,15 +46,6 @@ def _can_reserve(size: int) -> bool:
     return True
 
 
-def sync_path(path: Path) -> None:
-    """Flush a file, or the names in a directory, to disk. Raises OSError."""
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
-
-
 def pages_of(stat: dict[str, int]) -> int:
     """Return the number of pages in the result of an LMDB `stat()`."""
     return stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]

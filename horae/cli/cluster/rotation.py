@@ -26,9 +26,9 @@ from horae.cli.support.member import read_secret_file
 from horae.cli.support.output import Json, sanitize
 from node.base.access_keys import CLUSTER, CLUSTER_TOKEN_S, cluster_token, completion_key, parse_token
 from node.base.clock import SystemClock, unix_ms
-from node.base.files import write_private
 from node.base.keyring import KEY_BYTES, Keyring, Keys, RetiredCompletionKey, fingerprint
 from node.base.wording import plural
+from raftlog.base.files import write_private
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 
 KINDS = ("cluster_secret", "encryption_key")

@@ -12,6 +12,8 @@ from urllib.parse import quote
 
 import click
 
+from raftlog.base.files import replace_file
+
 HEADER = "# Written by `horae context`; precedence: --server, --context, HORAE_URL, HORAE_CONTEXT, `current`.\n"
 KEYS = ("current", "contexts")
 CONTEXT_KEYS = ("servers", "token_file", "ca_file", "session")
@@ -135,13 +137,9 @@ def replace_servers(members: Sequence[str], *, removed: Sequence[str] = (), adde
 
 
 def _write_private(path: Path, text: str) -> None:
-    temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-        with os.fdopen(descriptor, "w") as file:
-            file.write(text)
-        temporary.replace(path)
+        replace_file(path.resolve(), text.encode())
     except OSError as error:
         raise click.UsageError(f"{path}: cannot write file: {error.strerror or error}") from None
 

@@ -30,10 +30,11 @@ from node.base.config import StorageSettings
 from node.base.keyring import NO_FINGERPRINT
 from node.base.right_of_way import RightOfWay
 from node.interface.errors import Overloaded
+from raftlog.base.files import sync_path
 from raftlog.base.interface import LogStatus
 from raftlog.offline import STORAGE_ERRORS
 from raftlog.process import database_path
-from raftlog.storage.disk import LmdbDisk, map_bytes_for, sync_path
+from raftlog.storage.disk import LmdbDisk, map_bytes_for
 from raftlog.storage.restore import init_from_state
 from statemachine.machine import Machine
 from statemachine.model.cluster_version import UnsupportedVersion

@@ -10,7 +10,7 @@ from typing import BinaryIO, Protocol
 
 from node.base.config import ConfigError
 from node.base.s3 import PART_BYTES, S3Store, StoreError
-from raftlog.storage.disk import sync_path
+from raftlog.base.files import sync_path
 
 S3_SCHEME = "s3://"
 PARTIAL = ".partial"

@@ -9,6 +9,7 @@ import pytest
 from node.runlogs.local import EVICTION_TARGET, FOLDER_SHIFT, FOLDERS_PRUNED_MAX, SEGMENTS_MIN, LogFolder
 from node.runlogs.segments import BLOCK_BYTES
 from node.runlogs.truncated import CorruptLog, TruncatedLog, encode_log
+from tests.support.file_size import file_size_limit
 
 RUN_ID = f"{1_796_004_000_000:012x}-01JDAAAAAAAAAAAAAAAAAAAAAA"
 SPAN_MS = 1 << FOLDER_SHIFT
@@ -77,18 +78,10 @@ def test_prune_deletes_a_bounded_number_of_expired_folders(folder: LogFolder, tm
     assert folder.disk_bytes == 2 * BLOCK_BYTES
 
 
-def test_failed_write_leaves_no_partial_file(
-    folder: LogFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_failed_write_leaves_no_partial_file(folder: LogFolder, tmp_path: Path) -> None:
     folder.write(RUN_ID, 1, ONE)
 
-    def torn(path: Path, data: bytes) -> int:
-        with path.open("wb") as file:
-            file.write(data[:5])
-        raise OSError("the disk is full")
-
-    monkeypatch.setattr(Path, "write_bytes", torn)
-    with pytest.raises(OSError, match="full"):
+    with file_size_limit(5), pytest.raises(OSError, match="too large"):
         folder.write(RUN_ID, 2, ONE)
     assert [path.name for path in (tmp_path / "logs").rglob("*") if path.is_file()] == [f"{RUN_ID}.1.log.gz"]
     assert folder.read(RUN_ID, 2) is None

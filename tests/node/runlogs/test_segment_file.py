@@ -1,9 +1,6 @@
 """A single segment file: torn writes, corruption, full disks and compaction."""
 
 import errno
-import resource
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +10,7 @@ from hypothesis import strategies as st
 
 from node.runlogs.segments import BLOCK_BYTES, MAGIC, Segment, disk_usage, encode_record
 from node.runlogs.truncated import CorruptLog
+from tests.support.file_size import file_size_limit
 
 LOGS = [("a.1", b"one"), ("b.1", b""), ("b.2", b"\x00L\xff" * 5), ("c.1", b"three")]
 WHOLE = MAGIC + b"".join(encode_record(name, data) for name, data in LOGS)
@@ -131,7 +129,7 @@ def test_failed_rollback_marks_the_segment_as_torn(path: Path, monkeypatch: pyte
 def test_compaction_on_a_full_disk_loses_no_log(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     segment = Segment(path)
     segment.append(LOGS)
-    monkeypatch.setattr(Path, "write_bytes", disk_full)
+    monkeypatch.setattr(Path, "replace", disk_full)
     with pytest.raises(OSError, match="No space left"):
         segment.remove(["b.2", "a.1", "b.1"])
     assert content(segment) == content(Segment(path)) == {"c.1": b"three"}
@@ -144,14 +142,3 @@ def test_disk_usage_is_rounded_up_to_whole_blocks() -> None:
 
 def disk_full(*_: Any) -> None:
     raise OSError(errno.ENOSPC, "No space left on device")
-
-
-@contextmanager
-def file_size_limit(size: int) -> Iterator[None]:
-    """Limit the file size, so that the kernel performs a partial write and then fails, as on a full disk."""
-    before = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (size, before[1]))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, before)

@@ -21,7 +21,7 @@ from horae.cli.support.config_file import read_config
 from horae.cli.support.member import SYSTEM_CONFIG
 from horae.server.joining import REQUEST_NAME
 from horae.server.settings import OWN_CERTIFICATE_NAME
-from node.base.files import write_private
+from raftlog.base.files import write_private
 
 CONFIG, SECRET, CA, CA_KEY, TOKEN = "horae.toml", "secret", "ca.pem", "ca.key", "admin.token"
 SYSTEM_DIRECTORY = SYSTEM_CONFIG.parent
