@@ -13,6 +13,7 @@ from horae.server.bind_policy import PUBLIC_URL
 from horae.server.execution import ExecutionSettings, host_id
 from node.base.access_keys import parse_token
 from node.base.config import ConfigError, is_loopback, split_address
+from node.base.text import UnreadableText, read_secret_text
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -51,9 +52,9 @@ class WorkerSettings(ExecutionSettings):
     def read_token(self) -> str:
         """Return the token in `token_file`. Raises ConfigError."""
         try:
-            text = self.token_file.read_text(errors="replace").strip()
-        except OSError as error:
-            raise ConfigError(f"token-file: cannot read {self.token_file}: {error.strerror}") from None
+            text = read_secret_text(self.token_file)
+        except UnreadableText as error:
+            raise ConfigError(f"token-file: cannot read {self.token_file}: {error}") from None
         if parse_token(text) is None or not re.fullmatch(r"[\w-]+", text):
             raise ConfigError(
                 f"token-file: {self.token_file} must contain only a token, such as hor_…; create one with "

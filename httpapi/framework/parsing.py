@@ -1,6 +1,7 @@
 """Request parsing: size-limited JSON bodies, path variables and headers."""
 
 import asyncio
+import codecs
 import json
 import re
 from collections.abc import Iterable
@@ -101,6 +102,7 @@ def _too_large() -> TooLarge:
 
 def decode_json(body: bytes, subject: str = "The body") -> Any:
     """Decode JSON, or raise Malformed with the error position. `subject` names the text in error messages."""
+    body = body.removeprefix(codecs.BOM_UTF8)  # Windows tools write one, and RFC 8259 lets a parser ignore it.
     if not body:
         raise Malformed(f"{subject} is empty; a JSON object is expected.")
     if (
@@ -114,13 +116,21 @@ def decode_json(body: bytes, subject: str = "The body") -> Any:
     except RecursionError:
         raise _too_deep() from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise Malformed(f"{subject} is not JSON: {error}") from None
+        raise Malformed(f"{subject} is not JSON: {_syntax_error(body, error)}") from None
     if body.count(b"[") + body.count(b"{") > NESTING_MAX and _is_too_deep(value):
         raise _too_deep()
     # A duplicate key loses a colon in decoding, and only an escape could add one.
     if b"\\u003" in body or msgspec.json.encode(value).count(b":") != body.count(b":"):
         json.loads(body, object_pairs_hook=partial(_reject_duplicate_keys, subject))
     return value
+
+
+def _syntax_error(body: bytes, error: Exception) -> str:
+    if (encoding := json.detect_encoding(body)).startswith(("utf-16", "utf-32")):
+        return f"it is encoded as {encoding.upper()}; send it as UTF-8."
+    if isinstance(error, UnicodeDecodeError):
+        return "it is not valid UTF-8; send it in that encoding."
+    return str(error)
 
 
 def _count_values(text: bytes) -> int:

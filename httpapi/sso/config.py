@@ -1,7 +1,6 @@
 """The file of --sso-config: the OpenID Connect providers, and the rules that turn their claims into roles."""
 
 import ssl
-import tomllib
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -12,6 +11,7 @@ import msgspec
 from httpapi.formats.decode import build
 from node.base.config import ConfigError, is_loopback
 from node.base.names import identifier_error
+from node.base.text import UnreadableText, read_secret_text, read_toml
 from node.interface.errors import Invalid
 from statemachine.model.limits import TEAM_LENGTH_MAX
 from statemachine.model.records import ALL_TEAMS, ROLES, Role
@@ -89,11 +89,9 @@ def read_providers(path: Path) -> list[ProviderConfig]:
         return msgspec.structs.replace(provider, **{name: str(path.parent / file) for name, file in files.items()})
 
     try:
-        providers = list(map(resolved, build(_File, tomllib.loads(path.read_text())).providers))
-    except OSError as error:
-        errors = [f"cannot read file: {error.strerror}"]
-    except ValueError as error:
-        errors = [f"invalid TOML: {error}"]
+        providers = list(map(resolved, build(_File, read_toml(path)).providers))
+    except UnreadableText as error:
+        errors = [str(error)]
     except Invalid as error:
         errors = [f"{field.path}: {field.message}" for field in error.errors] or [str(error)]
     else:
@@ -118,9 +116,9 @@ def _errors(provider: ProviderConfig, earlier: list[ProviderConfig]) -> Iterator
         yield "scopes: must include openid, separated by spaces"
     try:
         if provider.client_secret_file:
-            Path(provider.client_secret_file).read_bytes()
-    except OSError as error:
-        yield f"client_secret_file: cannot read file: {error.strerror}"
+            read_secret_text(Path(provider.client_secret_file))
+    except UnreadableText as error:
+        yield f"client_secret_file: cannot read file: {error}"
     try:
         if provider.ca_file:
             ssl.create_default_context(cafile=provider.ca_file)

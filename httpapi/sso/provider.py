@@ -19,6 +19,7 @@ import msgspec
 
 from executor.base.resolver import CachingResolver
 from httpapi.sso.config import Claims, ProviderConfig, is_secure_url
+from node.base.text import UnreadableText, read_secret_text
 from node.interface.errors import HoraeError, Unauthorized
 
 ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
@@ -228,8 +229,8 @@ class Provider:
             in_body = "client_secret_post" in supported and "client_secret_basic" not in supported
             method = "client_secret_post" if in_body else "client_secret_basic"
             try:
-                secret = (await asyncio.to_thread(Path(file).read_text)).strip()
-            except OSError, ValueError:
+                secret = await asyncio.to_thread(read_secret_text, Path(file))
+            except UnreadableText:
                 raise ProviderError(f"cannot read client_secret_file {file}") from None
         url, headers, body = ClientAuth(self.config.client_id, secret, method).prepare(
             "POST",

@@ -7,12 +7,14 @@ nodes publish only fingerprints, so a new key cannot be learned by someone who h
 
 import hmac
 import logging
+import string
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Annotated
 
 import msgspec
 
+from node.base.text import decode_text
 from raftlog.transport.auth import SECRET_BYTES_MIN, keyring_id_of
 from statemachine.model.records import KeyReport
 
@@ -119,10 +121,11 @@ def read_keyring(path: Path) -> Keyring:
         raise KeyringError(f"cluster secret file {path}: {error.strerror or error}") from None
     if len(data) > FILE_BYTES_MAX:
         raise KeyringError(f"cluster secret file {path}: must be at most {FILE_BYTES_MAX} bytes")
-    data = data.strip()
-    if data.startswith(b"{") and data.isascii():
+    text = decode_text(data, errors="replace").strip(string.whitespace)
+    data = data.strip()  # A plain secret is used byte for byte: any other reading would change an existing key.
+    if text.startswith("{") and text.isascii():
         try:
-            return msgspec.json.decode(data, type=Keyring)
+            return msgspec.json.decode(text, type=Keyring)
         except msgspec.DecodeError as error:
             raise KeyringError(f"cluster secret file {path}: not a complete keyring ({error}); copy it again") from None
     if len(data) < SECRET_BYTES_MIN:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from horae.cli.support.api import CommandFailed, call, client_options
-from horae.cli.support.contexts import toml_scalar
+from horae.cli.support.config_file import toml_line
 from horae.cli.support.member import read_secret_file
 from horae.cli.support.options import FILE
 from horae.cli.support.output import Json, fields, format_time, output_option, sanitize, show
@@ -149,7 +149,7 @@ def verify_backup(
 
 
 def _describe_settings(header: BackupHeader) -> str:
-    lines = "".join(f"\n  {sanitize(f'{key} = {toml_scalar(value)}')}" for key, value in header.settings.items())
+    lines = "".join(f"\n  {sanitize(toml_line(key, value))}" for key, value in header.settings.items())
     return lines and f"\n\nThe old cluster had these settings. Check that each restored node has them too:{lines}"
 
 

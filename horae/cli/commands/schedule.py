@@ -10,6 +10,7 @@ from click.core import ParameterSource
 
 from horae.cli.support.output import aligned, output_option, show
 from node.base.clock import SystemClock
+from node.base.text import MIB, UnreadableText, decode_text
 from node.cron.rfc3339 import known_zone
 from node.cron.schedule import (
     CLOCK_CHANGE_HORIZON_MS,
@@ -26,6 +27,8 @@ from statemachine.model.job_spec import IntervalMode
 
 TICKS_MAX = 10_000
 LINE_BYTES_MAX = 64 * 1024
+DISCARDED_BYTES_MAX = 128 * MIB
+"""A longer line ends the command, instead of getting an error as its result."""
 
 
 class PreviewRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -174,9 +177,18 @@ def _bounded_lines(lines: BinaryIO) -> Iterator[bytes | None]:
     """Yield each line, or None for a line longer than LINE_BYTES_MAX, which is discarded in chunks."""
     while line := lines.readline(LINE_BYTES_MAX):
         is_cut = len(line) == LINE_BYTES_MAX and not line.endswith(b"\n")
-        while is_cut and (rest := lines.readline(LINE_BYTES_MAX)) and not rest.endswith(b"\n"):
-            pass
+        if is_cut:
+            _discard_line(lines)
         yield None if is_cut else line
+
+
+def _discard_line(lines: BinaryIO) -> None:
+    """Skip the rest of a line. Raises UsageError if it does not end, as in /dev/zero."""
+    for _ in range(DISCARDED_BYTES_MAX // LINE_BYTES_MAX):
+        rest = lines.readline(LINE_BYTES_MAX)
+        if not rest or rest.endswith(b"\n"):
+            return
+    raise click.UsageError(f"--batch: a line is longer than the limit of {DISCARDED_BYTES_MAX // MIB} MiB.")
 
 
 def _preview_line(line: bytes | None) -> bytes:
@@ -184,14 +196,14 @@ def _preview_line(line: bytes | None) -> bytes:
         return msgspec.json.encode({"ticks": _ticks(line)})
     except InvalidSchedule as rejected:
         return msgspec.json.encode({"error": str(rejected)})
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+    except (msgspec.MsgspecError, UnreadableText, RecursionError) as error:
         return msgspec.json.encode({"error": f"invalid preview request: {error}"})
 
 
 def _ticks(line: bytes | None) -> list[str]:
     if line is None:
         raise msgspec.DecodeError(f"the line is longer than {LINE_BYTES_MAX} bytes")
-    request = _REQUEST.decode(line)
+    request = _REQUEST.decode(decode_text(line))
     compiled = request.compiled()
     from_ms = parse_run_at(request.from_, request.tz or "", field="from")
     return [instant_text(tick_ms) for tick_ms in compiled.between(from_ms, LAST_S * 1000, request.n)]

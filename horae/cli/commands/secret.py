@@ -10,13 +10,12 @@ from horae.cli.support.completers import complete_secrets
 from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
+from node.base.text import SECRET_BYTES_MAX, UnreadableText, read_text
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient
 
 IN_USE = 409
-READ_BYTES_MAX = 64 * 1024
-"""Maximum bytes to read. It exceeds the server's limit, so an oversized value is rejected rather than truncated."""
 
 team_option = click.option("--team", help="Team that owns the secret. [default: the token's team, or 'default']")
 
@@ -121,10 +120,11 @@ def _value(file: IO[bytes] | None) -> str:
         return str(click.prompt("Value", hide_input=True, confirmation_prompt=True, err=True))
     source = sys.stdin.buffer if file is None else file
     try:
-        text = source.read(READ_BYTES_MAX).decode()
-    except UnicodeDecodeError:
-        message = "The value is not valid UTF-8. Encode binary data first, for example with base64."
-        raise click.UsageError(message) from None
+        text = read_text(source, SECRET_BYTES_MAX)
+    except UnreadableText as error:
+        raise click.UsageError(
+            f"Cannot read the value: {error}. A secret is short text; encode a binary key with base64."
+        ) from None
     return text.removesuffix("\n").removesuffix("\r")
 
 

@@ -7,6 +7,10 @@ import click
 from horae.cli.support.api import call, client_options
 from horae.cli.support.completers import complete_runs
 from horae.cli.support.output import Json, sanitize, show
+from node.base.text import MIB, UnreadableText, read_text
+
+LOG_FILE_BYTES_MAX = MIB
+"""The size limit of a request, which the log must fit in."""
 
 _run_argument = click.argument("run_id", envvar="HORAE_RUN_ID", shell_complete=complete_runs)
 
@@ -69,7 +73,10 @@ def complete(server: str, output: str | None, run_id: str, log_file: IO[bytes] |
       horae run complete 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --fence-token 1 --log-file work.log
       horae run complete 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --fence-token 1 --outcome failed --detail 'disk full'
     """
-    log = None if log_file is None else log_file.read().decode("utf-8", "replace")
+    try:
+        log = None if log_file is None else read_text(log_file, LOG_FILE_BYTES_MAX, errors="replace")
+    except UnreadableText as error:
+        raise click.UsageError(f"--log-file: {error}. Pass its end, for example with `tail -c 500000`.") from None
     show(call(server, lambda client: client.complete_run(run_id, output=log, **report)), output, format_state)
 
 

@@ -1,7 +1,7 @@
 """The TOML configuration file of `horae serve` and `horae worker`. Flags and environment variables override it."""
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
@@ -9,12 +9,14 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from horae.cli.support.contexts import read_toml, toml_scalar
 from horae.cli.support.options import FILE, Duration, setting
+from node.base.text import UnreadableText, read_toml
 
 NOT_SETTINGS = frozenset({"config", "print_config", "help"})
 TABLES = {"peers": 'such as n1 = "10.0.0.1:7101"', "tags": 'such as zone = "eu"'}
 """Settings written as TOML tables, with an example for error messages."""
+HOST_NAMES = ("kubernetes", "proxy")
+"""Settings that a machine may be named after. Their values are not addresses, so a misplaced one still fails."""
 ORIGINS = {
     ParameterSource.COMMANDLINE: "flag",
     ParameterSource.ENVIRONMENT: "environment",
@@ -35,7 +37,10 @@ def read_config(command: click.Command, path: Path) -> dict[str, Any]:
 
     Relative paths start at the file's directory, so that a node's directory can be moved.
     """
-    values = read_toml(path, f"--config {path}")
+    try:
+        values = read_toml(path)
+    except UnreadableText as error:
+        raise click.UsageError(f"--config {path}: {error}") from None
     options = {option.name: option for option in settings_of(command)}
     found = {}
     for name, value in values.items():
@@ -46,18 +51,24 @@ def read_config(command: click.Command, path: Path) -> dict[str, Any]:
             raise click.UsageError(f"--config {path}: unknown setting {name}; {hint}")
         if key in found:
             raise click.UsageError(f"--config {path}: duplicate setting {name}")
-        if (
-            key == "peers"
-            and isinstance(value, dict)
-            and (misplaced := [one for one in value if "_" in one and one in options])
-        ):
-            raise click.UsageError(
-                f"--config {path}: {misplaced[0]} is inside the table [peers]; move it above that line"
-            )
+        if key in TABLES and isinstance(value, dict):
+            _reject_misplaced_settings(f"--config {path}", key, value, options)
         found[key] = _checked(f"--config {path}: {name}", key, options[key], value)
         if isinstance(kind := options[key].type, click.Path) and not (kind.allow_dash and value == "-"):
             found[key] = str(path.absolute().parent / found[key])
     return found
+
+
+def _reject_misplaced_settings(where: str, table: str, names: Iterable[str], settings: Container[str | None]) -> None:
+    """Raise UsageError for a setting that was added below a table, where TOML makes it a member of that table."""
+    for name in names:
+        if table == "peers" and name in HOST_NAMES:
+            continue
+        if name.replace("-", "_") in settings:
+            raise click.UsageError(
+                f"{where}: {name} is a setting, but it is inside the table [{table}]; move it above that line. "
+                f"To keep it in [{table}], give it another name"
+            )
 
 
 def config_options[Command: Callable[..., Any]](command: Command) -> Command:
@@ -134,8 +145,15 @@ def print_settings(context: click.Context, values: Mapping[str, Any]) -> None:
         elif isinstance(value, str) and _URL_PASSWORD.search(value):
             click.echo(f"# {name} = …  # {origin}; not shown, because it contains a password")
         else:
-            click.echo(f"{name} = {toml_scalar(value)}  # {origin}")
+            click.echo(f"{toml_line(name, value)}  # {origin}")
     for name, table, origin in tables:
         click.echo(f"\n[{name}]  # {origin}")
         for key, text in table.items():
-            click.echo(f"{toml_scalar(key)} = {toml_scalar(text)}")
+            click.echo(toml_line(key, text))
+
+
+def toml_line(name: str, value: object) -> str:
+    """Format a setting whose value is a string, path, number or boolean."""
+    import tomlkit
+
+    return tomlkit.dumps({name: str(value) if isinstance(value, Path) else value}).removesuffix("\n")

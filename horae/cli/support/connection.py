@@ -10,13 +10,13 @@ from click.core import ParameterSource
 
 from horae.cli.support.contexts import Context, contexts_path, read_cluster_id, read_contexts
 from horae.cli.support.member import Member, own_member
+from node.base.text import UnreadableText, read_secret_text
 
 if TYPE_CHECKING:
     import ssl
 
 DEFAULT_SERVER = "http://127.0.0.1:8101"
 TOKEN_VARIABLE = "HORAE_TOKEN"
-TOKEN_BYTES_MAX = 8192
 CA_VARIABLE = "HORAE_CACERT"
 LOGIN_ORIGIN = "`horae login`"
 DEFAULT_ORIGIN = "the default"
@@ -147,10 +147,9 @@ def current_token() -> tuple[str | None, str]:
         return None, "nowhere"
     path = Path(context.token_file).expanduser()
     try:
-        with path.open("rb") as file:
-            text = file.read(TOKEN_BYTES_MAX).decode().strip()
-    except (OSError, UnicodeDecodeError) as error:
-        raise click.UsageError(f"Cannot read the token file of context {context.name}: {error}") from None
+        text = read_secret_text(path)
+    except UnreadableText as error:
+        raise click.UsageError(f"Cannot read the token file of context {context.name}: {path}: {error}") from None
     return text or None, str(path)
 
 

@@ -1,6 +1,5 @@
 """The contexts file, which stores named cluster connections and the current context."""
 
-import json
 import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -12,6 +11,7 @@ from urllib.parse import quote
 
 import click
 
+from node.base.text import MissingFile, UnreadableText, read_toml
 from raftlog.base.files import replace_file
 
 HEADER = "# Written by `horae context`; precedence: --server, --context, HORAE_URL, HORAE_CONTEXT, `current`.\n"
@@ -79,13 +79,18 @@ def _cluster_id_path(name: str) -> Path:
 
 def read_contexts(path: Path) -> Contexts:
     """Read the contexts file; a missing file counts as empty. Raises UsageError if it is invalid."""
-    values = read_toml(path, str(path), missing_ok=True)
+    try:
+        values = read_toml(path)
+    except MissingFile:
+        return Contexts()
+    except UnreadableText as error:
+        raise click.UsageError(f"{path}: {error}") from None
     _reject_unknown_keys(path, values, KEYS, "")
     current, tables = values.get("current"), values.get("contexts", {})
     if not isinstance(tables, dict) or not all(isinstance(table, dict) for table in tables.values()):
         raise click.UsageError(f"{path}: contexts must be tables, such as [contexts.prod]")
     known = {name: _context(path, name, table) for name, table in tables.items()}
-    if current is not None and current not in known:
+    if current is not None and (not isinstance(current, str) or current not in known):
         raise click.UsageError(f"{path}: current context {current!r} is not defined")
     return Contexts(current=current, known=known)
 
@@ -113,15 +118,14 @@ def _reject_unknown_keys(path: Path, values: Mapping[str, Any], known: tuple[str
 
 def write_contexts(path: Path, contexts: Contexts) -> None:
     """Write the contexts file atomically with mode 0600. Raises UsageError."""
-    lines = [HEADER]
-    if contexts.current is not None:
-        lines.append(f"current = {toml_scalar(contexts.current)}\n")
-    for name, context in contexts.known.items():
-        lines.append(f"\n[contexts.{toml_scalar(name)}]\n")
-        lines.append(f"servers = [{', '.join(map(toml_scalar, context.servers))}]\n")
-        files = ((key, getattr(context, key)) for key in TEXT_KEYS)
-        lines += [f"{key} = {toml_scalar(file)}\n" for key, file in files if file is not None]
-    _write_private(path, "".join(lines))
+    import tomlkit
+
+    tables = {
+        name: {key: value for key in CONTEXT_KEYS if (value := getattr(context, key)) is not None}
+        for name, context in contexts.known.items()
+    }
+    current = {} if contexts.current is None else {"current": contexts.current}
+    _write_private(path, HEADER + tomlkit.dumps(current | {"contexts": tables}))
 
 
 def replace_servers(members: Sequence[str], *, removed: Sequence[str] = (), added: Sequence[str] = ()) -> None:
@@ -140,26 +144,7 @@ def _write_private(path: Path, text: str) -> None:
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         replace_file(path.resolve(), text.encode())
+    except UnicodeEncodeError:
+        raise click.UsageError(f"{path}: cannot store a name or path that is not valid UTF-8; rename it") from None
     except OSError as error:
         raise click.UsageError(f"{path}: cannot write file: {error.strerror or error}") from None
-
-
-def toml_scalar(value: object) -> str:
-    """Encode a string, path, number or boolean as TOML. JSON syntax is valid TOML, except that DEL must be escaped."""
-    return json.dumps(value, default=str).replace("\x7f", "\\u007f")
-
-
-def read_toml(path: Path, where: str, *, missing_ok: bool = False) -> dict[str, Any]:
-    """Read a TOML file. Raises UsageError with a message that starts with `where`."""
-    import tomllib
-
-    try:
-        return tomllib.loads(path.read_text())
-    except (OSError, UnicodeDecodeError) as error:
-        if missing_ok and isinstance(error, FileNotFoundError):
-            return {}
-        raise click.UsageError(f"{where}: cannot read file: {getattr(error, 'strerror', None) or error}") from None
-    except tomllib.TOMLDecodeError as error:
-        raise click.UsageError(f"{where}: invalid TOML: {error}") from None
-    except ValueError, RecursionError:  # Python's own limits, which tomllib does not translate
-        raise click.UsageError(f"{where}: invalid TOML: a value is too long or too deeply nested") from None

@@ -6,12 +6,13 @@ The spec is imported on first use, so that `horae job --help` loads nothing but 
 import shlex
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache
-from typing import Any, NamedTuple, TextIO, get_args
+from typing import IO, Any, NamedTuple, get_args
 
 import click
 
 from horae.cli.support.options import Duration, Number, parse_tags
 from node.base.durations import unit_of
+from node.base.text import UnreadableText, read_secret_text
 
 Json = dict[str, Any]
 
@@ -168,7 +169,7 @@ class Flag(NamedTuple):
         pair = "'NAME: VALUE'" if self.path == "target.headers" else "NAME=VALUE"
         return click.Option(
             [self.name],
-            type={"integer": int, "number": Number(), "secret": click.File("r")}.get(kind, str),
+            type={"integer": int, "number": Number(), "secret": click.File("rb")}.get(kind, str),
             multiple=kind in ("array", "object"),
             metavar={"object": pair, "document": "FILE"}.get(kind),
             help=help_text,
@@ -386,13 +387,11 @@ def target_type(given: Json, current: str | None = None) -> str:
     return kind
 
 
-def _read_secret(flag: str, file: TextIO) -> str:
+def _read_secret(flag: str, file: IO[bytes]) -> str:
     try:
-        return file.read().strip()
-    except UnicodeDecodeError:
-        raise click.UsageError(
-            f"{flag}: the file is not UTF-8 text. Write a binary key as whsec_ plus base64."
-        ) from None
+        return read_secret_text(file)
+    except UnreadableText as error:
+        raise click.UsageError(f"{flag}: {error}. Write a binary key as whsec_ plus base64.") from None
 
 
 def _read_document(flag: str, file: str) -> Any:

@@ -5,7 +5,7 @@ import os
 import secrets
 from collections.abc import Sequence
 from contextlib import closing
-from typing import NoReturn, TextIO
+from typing import BinaryIO, NoReturn
 
 import click
 
@@ -15,11 +15,13 @@ from chaos.fuzz.runner import run_scenario, search, shrink_scenario
 from chaos.fuzz.scenario import parse_scenario
 from horae.cli.support.options import POSITIVE_DURATION
 from node.base.clock import SystemClock
+from node.base.text import MIB, read_text
 from node.base.wording import plural
 
 DURATION_S = 60
 PROGRESS_EVERY = 200
 FINDINGS_SHOWN = 5
+SCENARIO_BYTES_MAX = 128 * MIB
 
 
 @click.command()
@@ -29,8 +31,10 @@ FINDINGS_SHOWN = 5
 @click.option("--seed", type=click.IntRange(0), help="Random seed of the first scenario. [default: random]")
 @click.option("--seeds", type=click.IntRange(1), help="Stop after this many scenarios, each with a different seed.")
 @click.option("--jobs", type=click.IntRange(1), help="Number of worker processes. [default: one per CPU]")
-@click.option("--replay", type=click.File(), help="Run the scenario in this file instead of searching.")
-def fuzz(duration: float | None, seed: int | None, seeds: int | None, jobs: int | None, replay: TextIO | None) -> None:
+@click.option("--replay", type=click.File("rb"), help="Run the scenario in this file instead of searching.")
+def fuzz(
+    duration: float | None, seed: int | None, seeds: int | None, jobs: int | None, replay: BinaryIO | None
+) -> None:
     """Fuzz the API of a simulated cluster.
 
     Sends random request sequences on virtual time and checks every tick. At the first failure, prints a minimized
@@ -63,9 +67,9 @@ def fuzz(duration: float | None, seed: int | None, seeds: int | None, jobs: int 
     click.echo(f"passed: seeds {first_seed} to {last_seed}")
 
 
-def _replay(file: TextIO) -> None:
+def _replay(file: BinaryIO) -> None:
     try:
-        steps = parse_scenario(file.read())
+        steps = parse_scenario(read_text(file, SCENARIO_BYTES_MAX))
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--replay") from None
     if findings := run_scenario(steps):

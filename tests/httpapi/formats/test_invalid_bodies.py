@@ -129,3 +129,17 @@ async def test_body_of_maximum_size_is_accepted(api: TestClient) -> None:
     padded = io.BytesIO(text + b" " * (BODY_BYTES_MAX - len(text)))
     response = await api.post("/v1/jobs", data=padded, headers=JSON)
     assert response.status == 201
+
+
+async def test_byte_order_mark_is_ignored(api: TestClient) -> None:
+    response = await api.post("/v1/jobs", data=json.dumps(JOB).encode("utf-8-sig") + b"\r\n", headers=JSON)
+    assert response.status == 201
+    line = json.dumps(JOB | {"name": "b"}).encode("utf-8-sig")
+    response = await api.post("/v1/jobs:batch", data=line, headers={"Content-Type": "application/x-ndjson"})
+    assert json.loads(await response.text())["status"] == 201
+
+
+@pytest.mark.parametrize(("encoding", "cause"), [("utf-16", "UTF-16"), ("utf-32-be", "UTF-32"), ("cp1252", "UTF-8")])
+async def test_other_encoding_is_named(api: TestClient, encoding: str, cause: str) -> None:
+    data = json.dumps(JOB | {"description": "Müller"}, ensure_ascii=False).encode(encoding)
+    assert cause in (await problem_of(await api.post("/v1/jobs", data=data, headers=JSON), 400))["detail"]

@@ -11,6 +11,7 @@ from httpapi.sso.sign_on import caller_of
 from node.base.config import ConfigError
 from tests.support.httpapi.backend import Backend
 from tests.support.paths import ROOT
+from tests.support.saved_text import Save, each_saved_form
 
 EXAMPLE = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/how-to/sso.md").read_text(), re.DOTALL)
 
@@ -75,3 +76,11 @@ async def test_token_name_cannot_pass_for_a_person(backend: Backend) -> None:
     for name in ("sso:alice@example.com", "SSO:alice", "ss\N{CYRILLIC SMALL LETTER O}:alice", "jwt:ci"):
         caller = await backend.service.tokens.authenticate(await backend.create_token(name=name))
         assert caller.name == f"token:{name}"
+
+
+@each_saved_form
+def test_saved_form_does_not_change_the_providers(tmp_path: Path, save: Save) -> None:
+    (tmp_path / "client-secret").write_bytes(save("secret\n"))
+    (tmp_path / "plain.toml").write_text("".join(EXAMPLE))
+    (tmp_path / "saved.toml").write_bytes(save("".join(EXAMPLE)))
+    assert read_providers(tmp_path / "saved.toml") == read_providers(tmp_path / "plain.toml")

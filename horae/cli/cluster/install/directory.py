@@ -21,6 +21,7 @@ from horae.cli.support.config_file import read_config
 from horae.cli.support.member import SYSTEM_CONFIG
 from horae.server.joining import REQUEST_NAME
 from horae.server.settings import OWN_CERTIFICATE_NAME
+from node.base.text import SETTINGS_BYTES_MAX, read_text
 from raftlog.base.files import write_private
 
 CONFIG, SECRET, CA, CA_KEY, TOKEN = "horae.toml", "secret", "ca.pem", "ca.key", "admin.token"
@@ -141,8 +142,10 @@ def _create_directory(path: Path, mode: int) -> None:
 
 
 def _read_document(path: Path) -> tomlkit.TOMLDocument:
-    content = read_file(path)
-    if content is None:
-        return tomlkit.parse(_HEADER)
+    with file_errors():
+        try:
+            path.open("rb").close()  # The error for a missing permission has a remedy of its own here.
+        except FileNotFoundError:
+            return tomlkit.parse(_HEADER)
     read_config(serve, path)  # A misspelled setting must not cost a join token.
-    return tomlkit.parse(content)
+    return tomlkit.parse(read_text(path, SETTINGS_BYTES_MAX))

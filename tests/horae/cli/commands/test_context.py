@@ -6,15 +6,18 @@ import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
+import click
 import httpx
 import pytest
 from click.testing import CliRunner, Result
 
 from horae.cli.main import main
+from horae.cli.support.connection import choose_server, current_token
 from horae.cli.support.contexts import Context, Contexts, contexts_path, read_contexts, write_contexts
 from horae_sdk import AsyncPool
 from node.interface.errors import HoraeError
 from tests.support.httpapi.threaded import Server
+from tests.support.saved_text import Save, each_saved_form
 
 Run = Callable[..., Result]
 
@@ -200,3 +203,30 @@ def test_unusable_ca_file_is_a_usage_error(run: Run, tmp_path: Path) -> None:
     assert f"{tmp_path / 'none.pem'}: No such file" in stderr
     (tmp_path / "none.pem").write_text("text")
     assert "no PEM certificates" in run("cluster", "status", exit_code=2).stderr
+
+
+@pytest.mark.parametrize("text", ["𠮷田/token", 'a"b\\c', "tab\tescape\x1b\x7f"])
+def test_any_name_and_path_can_be_read_back(tmp_path: Path, text: str) -> None:
+    contexts = Contexts(current=text, known={text: Context(name=text, servers=("http://a:1",), token_file=text)})
+    write_contexts(tmp_path / "contexts.toml", contexts)
+    assert read_contexts(tmp_path / "contexts.toml") == contexts
+
+
+def test_path_that_is_not_text_leaves_the_contexts_usable(run: Run) -> None:
+    run("context", "set", "prod", "--server", "http://a:1", "--token-file", "/𠮷田/token")
+    assert "UTF-8" in run("context", "set", "prod", "--token-file", "/\udcff", exit_code=2).stderr
+    assert "/𠮷田/token" in run("context", "list").stdout
+
+
+@each_saved_form
+def test_saved_form_of_a_token_file_is_not_sent(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, save: Save
+) -> None:
+    (tmp_path / "token").write_bytes(save("hor_abc\n"))
+    run("context", "set", "prod", "--server", "http://a:1", "--token-file", str(tmp_path / "token"))
+    run("context", "use", "prod")
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    contexts_path().write_bytes(save(contexts_path().read_text()))
+    with click.Context(main) as command:
+        choose_server(command, click.Option(["--server"]), None)
+        assert current_token()[0] == "hor_abc"

@@ -2,11 +2,14 @@
 
 import json
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from horae_sdk import AsyncClient
 from tests.support.horae.cli import Horae, create
 from tests.support.httpapi.threaded import Server
+from tests.support.saved_text import Save, each_saved_form
 
 PLACE = ("default", "key")
 
@@ -68,3 +71,17 @@ def test_secret_in_use_is_deleted_only_by_force(horae: Horae) -> None:
     assert "job beat" in refused and "--force" in refused
     horae("secret", "delete", "key", "--force")
     assert json.loads(horae("secret", "list").stdout)["items"] == []
+
+
+@each_saved_form
+def test_saved_form_is_not_part_of_the_value(horae: Horae, monkeypatch: pytest.MonkeyPatch, save: Save) -> None:
+    sent: list[str] = []
+    put_secret = AsyncClient.put_secret
+
+    async def record(client: AsyncClient, name: str, value: str, **options: Any) -> Any:
+        sent.append(value)
+        return await put_secret(client, name, value, **options)
+
+    monkeypatch.setattr(AsyncClient, "put_secret", record)
+    horae("secret", "set", "key", "--from-file", "-", input=save("tok-abc123\n"))
+    assert sent == ["tok-abc123"]

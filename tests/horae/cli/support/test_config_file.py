@@ -5,13 +5,16 @@ import tomllib
 from dataclasses import asdict, fields
 from pathlib import Path
 
+import click
 import pytest
 from click.testing import CliRunner, Result
 
+from horae.cli.cluster.install.directory import NodeDirectory
 from horae.cli.commands.serve import serve
 from horae.cli.main import main
-from horae.cli.support.config_file import ORIGINS, settings_of
+from horae.cli.support.config_file import ORIGINS, read_config, settings_of
 from horae.server.settings import ServeSettings
+from tests.support.saved_text import Save, each_saved_form
 
 WHOLE = """
 data-dir = "/d"
@@ -223,3 +226,32 @@ def test_printed_settings_omit_passwords(tmp_path: Path) -> None:
     file.write_text(WHOLE.replace("mailto://", "mailto://user:hunter2@"))
     result = CliRunner().invoke(main, ["serve", "--config", str(file), "--print-config"])
     assert result.exit_code == 0 and "# smtp_url" in result.output and "hunter2" not in result.output
+
+
+@pytest.mark.parametrize(
+    ("table", "line"),
+    [
+        ("tags", 'auth = "tokens"'),
+        ("tags", 'deny-egress = "10.0.0.0/8"'),
+        ("tags", "slots = 4"),
+        ("peers", 'http = "a:1"'),
+    ],
+)
+def test_setting_below_a_table_is_refused(tmp_path: Path, table: str, line: str) -> None:
+    (tmp_path / "horae.toml").write_text(f'[{table}]\nsite = "main"\n\n{line}\n')
+    with pytest.raises(click.UsageError, match=rf"{line.split()[0]} is a setting.*\[{table}\]; move it above"):
+        read_config(serve, tmp_path / "horae.toml")
+
+
+@each_saved_form
+def test_saved_form_does_not_change_the_settings(tmp_path: Path, save: Save) -> None:
+    (tmp_path / "horae.toml").write_bytes(save('node_id = "n1"\n[peers]\nproxy = "a:1"\n'))
+    assert read_config(serve, tmp_path / "horae.toml") == {"node_id": "n1", "peers": "proxy=a:1"}
+    directory = NodeDirectory(tmp_path)  # as `cluster init` and `join` read it
+    assert tomllib.loads(directory.save().read_text())["node_id"] == "n1"
+
+
+def test_printed_settings_can_be_read_back() -> None:
+    flags = ["--node-id", "n1", "--data-dir", "/𠮷田", "--tag", "site=𠮷", "--cluster-secret-file", "/s"]
+    settings = tomllib.loads(CliRunner().invoke(main, ["serve", *flags, "--print-config"]).stdout)
+    assert (settings["data_dir"], settings["tags"]) == ("/𠮷田", {"site": "𠮷"})

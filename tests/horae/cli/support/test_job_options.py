@@ -105,7 +105,7 @@ def test_flags_set_only_their_fields(flags: str, fields: dict[str, Any]) -> None
 
 
 def test_binary_secret_file_is_a_usage_error(tmp_path: Path) -> None:
-    (tmp_path / "key").write_bytes(b"\xff\xfe" * 10)
+    (tmp_path / "key").write_bytes(b"\xff\x80" * 10)
     with pytest.raises(click.UsageError, match="--signing-secret-file"):
         request(f"--url http://a --signing-secret-file {tmp_path}/key")
 
