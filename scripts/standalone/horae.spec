@@ -16,7 +16,12 @@ own_modules = [
 analysis = Analysis(
     [str(ROOT / "horae/standalone.py")],
     pathex=[str(ROOT), str(ROOT / "sdk")],
-    hiddenimports=[*own_modules, *collect_submodules("opentelemetry"), *collect_submodules("apprise")],
+    hiddenimports=[
+        *own_modules,
+        *collect_submodules("opentelemetry"),
+        *collect_submodules("apprise"),
+        *collect_submodules("rich._unicode_data"),  # Rich imports its table of character widths by name
+    ],
     excludes=DEV_ONLY,
     hookspath=[SPECPATH],
     datas=[

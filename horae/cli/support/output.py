@@ -144,11 +144,31 @@ def table(columns: Sequence[str], rows: Sequence[Sequence[Any]], *, truncate: bo
 
 
 def aligned(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """Align cells that are already formatted and safe to print."""
+    """Align cells that are already formatted and safe to print.
+
+    Rich measures the cells. Its Table would take 4 s to lay out 10,000 rows.
+    """
     cells = [columns, *rows]
-    widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
+    widths = _column_widths(cells)
     states = [name.lower() in STATE_COLUMNS for name in columns]
     return "\n".join(_line(row, widths, states if number else ()) for number, row in enumerate(cells))
+
+
+def _column_widths(rows: Sequence[Sequence[str]]) -> list[int]:
+    return [max(map(_width, column)) for column in zip(*rows, strict=True)]
+
+
+def _width(text: str) -> int:
+    """Return the terminal columns that a text takes: two for a Japanese character, and none for a combining accent."""
+    if text.isascii():  # Most output is, and then does not wait for the import.
+        return len(text)
+    from rich.cells import cell_len
+
+    return cell_len(text)
+
+
+def _padded(text: str, width: int) -> str:
+    return text + " " * (width - _width(text))
 
 
 def terminal_width() -> int | None:
@@ -166,7 +186,7 @@ def fitted_table(columns: Sequence[str], rows: Sequence[Sequence[Any]], *, optio
     if (width := terminal_width()) is None:
         return table(columns, rows, truncate=False)
     cells = [list(columns), *([cell(value, truncate=False) for value in row] for row in rows)]
-    widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
+    widths = _column_widths(cells)
     widths[-1] = min(widths[-1], TEXT_WIDTH_MIN)
     needs = dict(zip(columns, widths, strict=True))
     if all(row[-1] == "-" for row in cells[1:]):
@@ -208,7 +228,7 @@ def _columns_to_omit(widths: Mapping[str, int], optional: Sequence[str], width: 
 
 def _line(row: Sequence[str], widths: Sequence[int], states: Sequence[bool]) -> str:
     """Format one row. `states` marks the cells to colour and is empty for the header."""
-    padded = [text.ljust(width) for text, width in zip(row, widths, strict=True)]
+    padded = [_padded(text, width) for text, width in zip(row, widths, strict=True)]
     padded[-1] = row[-1]
     if not states:
         return "  ".join(padded).rstrip()
@@ -237,13 +257,15 @@ def _printable(text: str) -> str:
 
 def sanitize(text: str) -> str:
     """Replace control and other non-printable characters with spaces."""
+    if text.isprintable():
+        return text
     return "".join(character if character.isprintable() else " " for character in text)
 
 
 def fields(pairs: Sequence[tuple[str, Any]]) -> str:
     """Format pairs as aligned 'name  value' lines. Objects and lists are shown as JSON."""
-    width = max(len(name) for name, _ in pairs)
-    return "\n".join(f"{name.ljust(width)}  {_format_field(name, value)}" for name, value in pairs)
+    width = max(_width(name) for name, _ in pairs)
+    return "\n".join(f"{_padded(name, width)}  {_format_field(name, value)}" for name, value in pairs)
 
 
 def _format_field(name: str, value: Any) -> str:

@@ -50,3 +50,10 @@ def test_optional_column_makes_room_only_for_text_that_exists(monkeypatch: pytes
     for error, header in (("timeout", "NAME  ERROR"), (None, "NAME  SCHEDULE")):
         text = fitted_table(("NAME", "SCHEDULE", "ERROR"), [("a", "0 2 * * *", error)], optional=("SCHEDULE",))
         assert text.splitlines()[0] == header
+
+
+@pytest.mark.parametrize(("name", "columns"), [("請求書の作成", 12), ("cafe\u0301", 4), ("🚀-launch", 9), ("ﾊﾝｶｸ", 4)])
+def test_columns_align_by_their_width_on_the_terminal(name: str, columns: int) -> None:
+    padded = name + " " * (14 - columns)
+    assert table(["NAME", "N"], [[name, 1], ["x" * 14, 2]]).splitlines()[1] == f"{padded}  1"
+    assert fields([(name, 1), ("x" * 14, 2)]).splitlines()[0] == f"{padded}  1"
