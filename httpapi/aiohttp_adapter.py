@@ -13,6 +13,7 @@ import aiohttp
 from aiohttp import EMPTY_PAYLOAD, HttpVersion11, StreamReader, http, web
 from aiohttp.http_exceptions import ContentEncodingError as ContentEncodingError
 from aiohttp.http_exceptions import HttpProcessingError as HttpProcessingError
+from aiohttp.http_exceptions import LineTooLong as LineTooLong
 from multidict import CIMultiDict, CIMultiDictProxy
 from yarl import URL
 

@@ -15,7 +15,13 @@ from typing import Any, cast
 from aiohttp import EMPTY_PAYLOAD, StreamReader, web
 
 from executor.base.keepalive import enable_keepalive
-from httpapi.aiohttp_adapter import ConnectionHandler, ContentEncodingError, HttpProcessingError, rewrite_urls
+from httpapi.aiohttp_adapter import (
+    ConnectionHandler,
+    ContentEncodingError,
+    HttpProcessingError,
+    LineTooLong,
+    rewrite_urls,
+)
 from httpapi.formats.decode import shorten
 from httpapi.formats.problem import ExpectationFailed, Unexpected, problem_response
 from httpapi.framework.parsing import has_undecoded_body
@@ -26,6 +32,8 @@ from node.interface.errors import Malformed
 
 READ_BUFFER_BYTES = 4 * 1024
 """Maximum body data that aiohttp decodes ahead of the handler. That work is not charged to any time slice."""
+HEADER_BYTES_MAX = 8190
+"""Size limit of one header, and of the URL."""
 HEAD_BYTES_MAX = 32 * 1024
 """Maximum bytes of request lines and headers between two responses. aiohttp alone allows 1 MiB per request."""
 PIPELINED_MAX = 2
@@ -142,7 +150,14 @@ class ProblemHandler(ConnectionHandler):
 
     def __init__(self, manager: web.Server, connections: Connections) -> None:
         no_log: Any = None  # The middleware logs requests, and aiohttp's type hints do not allow None.
-        super().__init__(manager, loop=asyncio.get_running_loop(), access_log=no_log, read_bufsize=READ_BUFFER_BYTES)
+        super().__init__(
+            manager,
+            loop=asyncio.get_running_loop(),
+            access_log=no_log,
+            read_bufsize=READ_BUFFER_BYTES,
+            max_line_size=HEADER_BYTES_MAX,
+            max_field_size=HEADER_BYTES_MAX,
+        )
         self._connections = connections
         self._deferred = b""
         self._head_bytes = 0
@@ -252,6 +267,10 @@ def _malformed_request(request: web.BaseRequest, error: BaseException | None, me
     if isinstance(error, ContentEncodingError):
         logger.info("rejected request from %s: unsupported Content-Encoding", request.remote)
         return problem_response(Malformed(UNSUPPORTED_ENCODING), method=request.method)
+    if isinstance(error, LineTooLong):  # aiohttp's message quotes the header, which is often a token.
+        detail = f"A header or the URL is longer than the limit of {HEADER_BYTES_MAX:,} bytes; shorten it."
+        logger.info("rejected request from %s: a header or the URL is too long", request.remote)
+        return problem_response(Malformed(detail), method=request.method)
     reason = f"{type(error).__name__}: {_one_line(message or error)}"
     logger.info("rejected malformed HTTP request from %s: %s", request.remote, reason)
     return problem_response(Malformed(f"Malformed HTTP request. {reason}"), method=request.method)

@@ -14,6 +14,8 @@ _SCALED = (
     *("connection_timeout_s", "retry_s", "snapshot_idle_s", "founding_wait_s"),
 )
 
+COMMAND_BYTES_MAX = 240 * 1024
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RaftConfig:
@@ -47,7 +49,7 @@ class RaftConfig:
     tick_wait_max_s: float = 0.25
     """Maximum interval between two ticks."""
 
-    command_bytes_max: int = 240 * 1024
+    command_bytes_max: int = COMMAND_BYTES_MAX
     """Maximum size of one command. It must be below `envelope_bytes_max`."""
     envelope_bytes_max: int = 256 * 1024
     """Maximum size of an envelope: the encoded batch of commands that forms one log entry."""

@@ -28,6 +28,7 @@ from node.interface.shared_limit import TENANT, SharedLimit
 from node.session.clock_skew import TRUSTED_MS
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base import errors as log_errors
+from raftlog.base.config import COMMAND_BYTES_MAX
 from raftlog.base.interface import Lane, Log
 from statemachine.access.grants import denied_field
 from statemachine.cluster.upgrades import newest_versions
@@ -230,7 +231,10 @@ def _translated(error: log_errors.LogError, slow_disks: str) -> HoraeError:
         case log_errors.OutcomeUnknown():
             return OutcomeUnknown()
         case log_errors.CommandTooLarge():
-            return TooLarge()
+            return TooLarge(
+                f"The change is larger than the limit of {COMMAND_BYTES_MAX // 1024} KiB, which includes all of a "
+                "job's fields. Shorten the largest, such as args or the target's body."
+            )
         case log_errors.LogOverloaded():
             return Overloaded()
         case log_errors.DiskFull():

@@ -132,3 +132,10 @@ async def test_shutdown_closes_connections_and_the_socket(backend: Backend) -> N
     writer.close()
     with pytest.raises(ConnectionRefusedError):
         await asyncio.open_connection("127.0.0.1", port)
+
+
+@pytest.mark.parametrize("case", ["a long header", "a long request line"])
+async def test_long_line_gets_its_limit_and_is_not_quoted(port: int, case: str) -> None:
+    _, _, body = await exchange(port, MALFORMED[case])
+    assert b"8,190 bytes" in body
+    assert b"xxx" not in body

@@ -90,6 +90,13 @@ async def test_failed_write_reports_whether_it_is_definite(
 
 
 @pytest.mark.usefixtures("started")
+async def test_oversized_job_gets_the_limit(idle: LiveNode) -> None:
+    idle.log.cut = log_errors.CommandTooLarge()
+    with pytest.raises(TooLarge, match="240 KiB"):
+        await idle.service.jobs.create(job_request())
+
+
+@pytest.mark.usefixtures("started")
 @pytest.mark.parametrize("change", ["delete", "run now"])
 async def test_failed_read_after_commit_is_an_unknown_outcome(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch, change: str
