@@ -60,24 +60,27 @@ def read_toml(path: Path) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise UnreadableText(f"invalid TOML: {error}{pasted_character_hint(text, error.lineno)}") from None
+        raise UnreadableText(f"invalid TOML: {error}{pasting_hint(text, error.lineno)}") from None
     except ValueError, RecursionError:  # Python's own limits, which tomllib does not translate
         raise UnreadableText("invalid TOML: a value is too long or too deeply nested") from None
 
 
-NO_BREAK_SPACES = "\u00a0\u2007\u202f"
+_NO_BREAK_SPACES, _FULL_WIDTH_SPACE = "\u00a0\u2007\u202f", "\u3000"
+SPACE_LOOK_ALIKES = _NO_BREAK_SPACES + _FULL_WIDTH_SPACE
 _PASTED = {
-    NO_BREAK_SPACES: "a no-break space; replace it with a plain space",
-    "\u3000": "a full-width space; replace it with a plain space",
+    _NO_BREAK_SPACES: "a no-break space; replace it with a plain space",
+    _FULL_WIDTH_SPACE: "a full-width space; replace it with a plain space",
     "\u200b\u2060\ufeff": "an invisible character; type the line again",
     "\u2018\u2019\u201c\u201d\u201e": "typographic quotes; replace them with plain quotes",
 }
 """Characters that come from web pages and word processors, and that look like part of a file's syntax."""
 
 
-def pasted_character_hint(text: str, line: int) -> str:
-    """Return the end of a syntax error that names a look-alike character in a line, counted from 1, or ""."""
+def pasting_hint(text: str, line: int) -> str:
+    """Return the end of a syntax error that names what was pasted into a line, counted from 1, or ""."""
     content = line_of(text, line)
+    if content.startswith("```"):
+        return f"; line {line} is a Markdown code fence; remove it"
     for characters, advice in _PASTED.items():
         if any(character in content for character in characters):
             return f"; line {line} has {advice}"

@@ -125,7 +125,10 @@ def _value(file: IO[bytes] | None) -> str:
         raise click.UsageError(
             f"Cannot read the value: {error}. A secret is short text; encode a binary key with base64."
         ) from None
-    return text.removesuffix("\n").removesuffix("\r")
+    value = text.removesuffix("\n").removesuffix("\r")
+    if value != value.strip():
+        click.echo("warning: the value starts or ends with white space, which is stored as part of it", err=True)
+    return value
 
 
 def _is_interactive() -> bool:

@@ -24,7 +24,7 @@ def _days(text: str) -> float | None:
 
 
 def _notify(text: str) -> Any:
-    return None if text == "none" else parse_json("--notify", text)
+    return None if text == "none" else parse_json("--notify", text, "notify")
 
 
 def _names(text: str) -> list[str] | None:

@@ -4,12 +4,17 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
+from node.base.text import SPACE_LOOK_ALIKES
+
 LINE_LENGTH_MAX = 8 * 1024
 FIELDS = 5
 BLANKS = " \t"
+SEPARATORS = BLANKS + SPACE_LOOK_ALIKES
+"""Lines from web pages have look-alikes of a space. Between fields, they can only mean a space."""
 
-_ASSIGNMENT = re.compile(r"""(?P<name>"[^"=]+"|'[^'=]+'|[^\s="']+)[ \t]*=(?P<value>.*)""", re.DOTALL)
+_ASSIGNMENT = re.compile(rf"""(?P<name>"[^"=]+"|'[^'=]+'|[^\s="']+)[{SEPARATORS}]*=(?P<value>.*)""", re.DOTALL)
 _COMMAND = re.compile(r"((?:\\.?|[^\\%])*)(?:%(.*))?", re.DOTALL)
+_QUOTED_OR_COMMENT = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|[ \t]#.*""")
 _INPUT_ESCAPES = re.compile(r"\\%|%")
 
 
@@ -35,15 +40,16 @@ def read_crontab(text: str, *, is_system: bool) -> Iterator[Entry]:
     environment: dict[str, str] = {}
     trimmed: frozenset[str] = frozenset()
     # splitlines() would also split a command at a form feed or a Unicode line separator.
-    for number, raw in enumerate(text.split("\n"), 1):
-        line = raw.removesuffix("\r").lstrip(BLANKS)
+    line_break = "\n" if "\n" in text else "\r"
+    for number, raw in enumerate(text.split(line_break), 1):
+        line = raw.removesuffix("\r").lstrip(SEPARATORS + "\ufeff")
         if not line.strip() or line.startswith("#"):
             continue
         if len(line) > LINE_LENGTH_MAX:
             yield Entry(line=number, text=line[:40] + "…", error=f"line is longer than {LINE_LENGTH_MAX} characters")
         elif (assignment := _ASSIGNMENT.fullmatch(line)) is None:
             yield replace(_entry(number, line, is_system), environment=environment, trimmed=trimmed)
-        elif (value := _value(assignment["value"].strip(BLANKS))) is None:
+        elif (value := _value(assignment["value"].strip(SEPARATORS))) is None:
             error = "a quoted value must end at its closing quote; comments need their own line"
             yield Entry(line=number, text=assignment["name"] + "=…", error=error)
         else:
@@ -70,11 +76,17 @@ def _entry(number: int, text: str, is_system: bool) -> Entry:
     # A leading dash only disables cron's own logging.
     entry = text.removeprefix("-")
     words_before = (1 if entry.startswith("@") else FIELDS) + is_system
-    words = re.split(r"[ \t]+", entry, maxsplit=words_before)
+    words = re.split(f"[{SEPARATORS}]+", entry, maxsplit=words_before)
     command, stdin = _split_input(words.pop())
     if len(words) < words_before or not command.strip():
         parts = "a schedule" + (", a user" if is_system else "") + " and a command"
         return Entry(line=number, text=text, error=f"expected {parts}")
+    if set(SPACE_LOOK_ALIKES) & set(_QUOTED_OR_COMMENT.sub("", command)):
+        error = (
+            "the command has a no-break or full-width space, at which the shell does not split words; "
+            "replace it with a plain space, or quote it"
+        )
+        return Entry(line=number, text=text, error=error)
     user = words.pop() if is_system else None
     schedule = " ".join(words)
     return Entry(line=number, text=text, schedule=schedule, user=user, command=command, stdin=stdin)

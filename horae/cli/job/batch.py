@@ -1,5 +1,6 @@
 """The `horae job batch` command."""
 
+import io
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import IO, TYPE_CHECKING
@@ -8,14 +9,17 @@ import click
 
 from horae.cli.support.api import call, client_options
 from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, cell, progress, sanitize, wants_table
+from node.base.text import MIB, UnreadableText, read_text
 
 if TYPE_CHECKING:
+    from horae.cli.support.manifests.values import Problem
     from horae_sdk import AsyncClient
 
 LINES_MAX = 500
 BYTES_MAX = 4 * 1024 * 1024
 """Limits per request, low enough for a busy cluster to respond within the request timeout."""
-LINE_BYTES_MAX = 1024 * 1024
+LINE_BYTES_MAX = MIB
+FILE_BYTES_MAX = 256 * MIB
 RESULTS = {201: "created", 200: "existing"}
 """Result label for each HTTP status of an input line. Any other status means that the line was rejected."""
 
@@ -60,7 +64,9 @@ def batch(server: str, output: str | None, file: IO[bytes], idempotency_key: str
         with progress("creating", total, min_total=PROGRESS_MIN_ITEMS) as advance:
             for number, chunk in enumerate(chunks):
                 key = None if idempotency_key is None else f"{idempotency_key}-{number}"
-                for result in await client.create_jobs(chunk.lines, idempotency_key=key):
+                lines, refused = _prepare(chunk.lines)
+                results = [*await client.create_jobs(lines, idempotency_key=key), *refused]
+                for result in sorted(results, key=lambda result: result["line"]):
                     counts[RESULTS.get(result["status"], "rejected")] += 1
                     _print_result({**result, "line": chunk.first + result["line"] - 1}, as_table=as_table)
                 advance(len(chunk.lines))
@@ -73,8 +79,17 @@ def batch(server: str, output: str | None, file: IO[bytes], idempotency_key: str
 
 def read_chunks(file: IO[bytes]) -> Iterator[Chunk]:
     """Split a file into requests. The split is deterministic, so a retry uses the same idempotency keys."""
+    try:  # A line with invalid UTF-8 keeps its bytes, so that it fails alone.
+        content = read_text(file, FILE_BYTES_MAX, errors="surrogateescape").encode(errors="surrogateescape")
+    except UnreadableText as error:
+        raise click.ClickException(f"{error}; nothing was sent") from None
+    if content.startswith((b"[", b"{\n", b"{\r")):
+        raise click.ClickException(
+            "the file must have one job on each line; convert a JSON list with `jq -c '.[]'`, "
+            "or indented jobs with `jq -c .`; nothing was sent"
+        )
     chunk = Chunk(first=1)
-    for number, text in enumerate(file, 1):
+    for number, text in enumerate(io.BytesIO(content), 1):
         line = text.rstrip(b"\r\n")
         if len(line) > LINE_BYTES_MAX:
             raise click.ClickException(f"line {number} has more than {LINE_BYTES_MAX} bytes; nothing was sent")
@@ -85,6 +100,38 @@ def read_chunks(file: IO[bytes]) -> Iterator[Chunk]:
         chunk.size += len(line)
     if chunk.lines:
         yield chunk
+
+
+def _prepare(lines: list[bytes]) -> tuple[list[bytes], list[Json]]:
+    """Read the lines' values as in a manifest. Return the lines to send, and the results of those that are refused.
+
+    A refused line is sent blank, because the others' idempotency keys depend on their numbers.
+    """
+    import msgspec
+
+    from horae.cli.support.manifests.json_parser import read_json
+    from horae.cli.support.manifests.values import InvalidSyntax, InvalidValues, job_shape
+
+    prepared: list[bytes] = []
+    refused: list[Json] = []
+    for number, line in enumerate(lines, 1):
+        try:
+            prepared.append(msgspec.json.encode(read_json(line.decode(), job_shape())))
+        except InvalidSyntax, UnicodeDecodeError:
+            prepared.append(line)  # The node skips a blank line, and explains any other.
+        except InvalidValues as invalid:
+            prepared.append(b"")
+            refused.append(_refusal(number, invalid.problems))
+    return prepared, refused
+
+
+def _refusal(number: int, problems: list[Problem]) -> Json:
+    """Return a result in the form that the node gives an invalid line."""
+    from httpapi.formats.problem import problem
+    from node.interface.errors import FieldError, Invalid
+
+    error = Invalid(errors=[FieldError(path=path, message=message) for path, message in problems])
+    return {"line": number, "status": error.status, "problem": problem(error, write=True)}
 
 
 def _print_result(result: Json, *, as_table: bool) -> None:

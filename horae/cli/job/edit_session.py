@@ -3,6 +3,7 @@
 import os
 import tempfile
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import dropwhile
 from pathlib import Path
@@ -18,6 +19,7 @@ from horae.cli.support.manifests import dump_yaml, read_manifests
 from horae.cli.support.output import Json, sanitize
 from horae_sdk import AsyncClient, Refused
 from httpapi.formats.job_definition import Change, is_same
+from node.base.text import UnreadableText, decode_text
 from node.interface.errors import Invalid
 
 HEADER = (
@@ -89,8 +91,11 @@ class EditSession:
         return self._path.exists() and self._path.stat().st_mtime != 0
 
     def _body(self) -> bytes:
-        """Return the file without the comments at its top."""
-        lines = self._path.read_bytes().splitlines(keepends=True) if self._path.exists() else []
+        """Return the file without the comments at its top, as UTF-8 even if the editor saved it otherwise."""
+        content = self._path.read_bytes() if self._path.exists() else b""
+        with suppress(UnreadableText):  # `_read` reports it, and the user's bytes must survive until then.
+            content = decode_text(content).encode()
+        lines = content.splitlines(keepends=True)
         body = dropwhile(lambda line: line.startswith(b"#"), lines)
         return b"".join(body)
 

@@ -11,8 +11,9 @@ from typing import IO, Any, NamedTuple, get_args
 import click
 
 from horae.cli.support.options import Duration, Number, parse_tags
+from horae.cli.support.output import sanitize
 from node.base.durations import unit_of
-from node.base.text import UnreadableText, read_secret_text
+from node.base.text import UnreadableText, read_secret_text, read_text
 
 Json = dict[str, Any]
 
@@ -185,7 +186,7 @@ class Flag(NamedTuple):
             case "secret":
                 return _read_secret(self.name, value)
             case "json":
-                return parse_json(self.name, value)
+                return parse_json(self.name, value, self.path)
             case "words":
                 return _parse_words(self.name, value)
             case "array":
@@ -332,10 +333,7 @@ def build_request(options: dict[str, Any]) -> Json:
     if file is not None:
         if given:
             raise click.UsageError(f"-f reads the whole job from a file; remove {', '.join(given)}.")
-        body = parse_json("-f", file.read())
-        if not isinstance(body, dict):
-            raise click.UsageError("-f: expected a JSON object with the fields of a job.")
-        return body
+        return _read_job(file)
     if "--name" not in given:
         raise click.UsageError("Specify the job's name with --name, or the whole job with -f.")
     if len(TIMING_FLAGS.keys() & given.keys()) != 1:
@@ -432,11 +430,31 @@ def _parse_header(text: str) -> tuple[str, str]:
     return name.strip(), value.strip()
 
 
-def parse_json(flag: str, text: str | bytes) -> Any:
-    """Decode the JSON value of a flag. Raises UsageError."""
-    import msgspec
+def parse_json(flag: str, text: str, field: str | None = "args") -> Any:
+    """Decode a flag's JSON as the value of a job's `field`, or as a whole job for None. Raises UsageError."""
+    from horae.cli.support.manifests.json_parser import read_json
+    from horae.cli.support.manifests.values import InvalidSyntax, InvalidValues, job_shape
+
+    shape = job_shape()
+    for name in field.split(".") if field else ():
+        shape = shape.fields[name]
+    try:
+        return read_json(text, shape)
+    except InvalidSyntax as error:
+        line = f"line {error.line}: " if error.line and "\n" in text else ""
+        raise click.UsageError(f"{flag}: {line}{error}") from None
+    except InvalidValues as invalid:
+        messages = (": ".join(filter(None, (flag, *problem))) for problem in invalid.problems)
+        raise click.UsageError("\n".join(map(sanitize, messages))) from None
+
+
+def _read_job(file: IO[bytes]) -> Json:
+    from horae.cli.support.manifests.files import FILE_BYTES_MAX
 
     try:
-        return msgspec.json.decode(text)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise click.UsageError(f"{flag}: invalid JSON: {error}") from None
+        body = parse_json("-f", read_text(file, FILE_BYTES_MAX), field=None)
+    except UnreadableText as error:
+        raise click.UsageError(f"-f: {error}") from None
+    if not isinstance(body, dict):
+        raise click.UsageError("-f: expected a JSON object with the fields of a job.")
+    return body

@@ -85,3 +85,10 @@ def test_saved_form_is_not_part_of_the_value(horae: Horae, monkeypatch: pytest.M
     monkeypatch.setattr(AsyncClient, "put_secret", record)
     horae("secret", "set", "key", "--from-file", "-", input=save("tok-abc123\n"))
     assert sent == ["tok-abc123"]
+
+
+@pytest.mark.parametrize(
+    ("text", "warns"), [("abcd\r\n", False), ("abcd \n", True), ("abcd\n\n", True), ("\u00a0abcd", True)]
+)
+def test_white_space_around_the_value_gets_a_warning(horae: Horae, text: str, warns: bool) -> None:
+    assert ("white space" in horae("secret", "set", "key", input=text).stderr) is warns

@@ -87,3 +87,24 @@ def test_leading_dash_is_allowed_before_a_macro() -> None:
 def test_crlf_line_endings_are_accepted() -> None:
     entries = list(read_crontab("A=1\r\n\r\n0 2 * * * run it\r\n", is_system=False))
     assert [(entry.command, entry.environment) for entry in entries] == [("run it", {"A": "1"})]
+
+
+@pytest.mark.parametrize("space", ["\u00a0", "\u202f", "\u3000"])
+def test_look_alike_of_a_space_separates_fields(space: str) -> None:
+    entry = one(f"TZ{space}={space}UTC\n{space}0{space}2 *{space} * *{space}backup now\n")
+    assert (entry.schedule, entry.command, entry.environment) == ("0 2 * * *", "backup now", {"TZ": "UTC"})
+
+
+@pytest.mark.parametrize("command", ["mail -s 'Bilan\u00a0!'", 'echo "a\u00a0b"', "true # a\u00a0note"])
+def test_quoted_no_break_space_stays_in_the_command(command: str) -> None:
+    entry = one(f"0 2 * * * {command}\n")
+    assert (entry.command, entry.error) == (command, None)
+
+
+@pytest.mark.parametrize("command", ["backup\u00a0--all", "echo 'a'\u00a0b", "true\u00a0# note"])
+def test_bare_no_break_space_in_a_command_is_named(command: str) -> None:
+    assert "no-break" in (one(f"0 2 * * * {command}\n").error or "")
+
+
+def test_carriage_returns_alone_do_not_turn_the_file_into_one_comment() -> None:
+    assert one("# jobs\r0 2 * * * backup\r").command == "backup"

@@ -78,3 +78,10 @@ def test_unreachable_cluster_exits_with_3() -> None:
 @pytest.mark.parametrize("text", ["\r\n".join([GOOD % 1, GOOD % 2]), GOOD % 1 + "\n" + GOOD % 2])
 def test_crlf_and_missing_final_newline_are_accepted(horae: Horae, text: str) -> None:
     assert horae("job", "batch", "-", input=text).stderr == "2 created, 0 existing, 0 rejected\n"
+
+
+@pytest.mark.parametrize(
+    "text", [f"[{GOOD % 1}]", json.dumps(json.loads(GOOD % 1), indent=2)], ids=["list", "indented"]
+)
+def test_ordinary_json_gets_the_command_that_converts_it(horae: Horae, text: str) -> None:
+    assert "jq -c" in horae("job", "batch", "-", input=text, exit_code=1).stderr

@@ -252,6 +252,7 @@ def test_saved_form_does_not_change_the_settings(tmp_path: Path, save: Save) -> 
 
 
 def test_printed_settings_can_be_read_back() -> None:
-    flags = ["--node-id", "n1", "--data-dir", "/𠮷田", "--tag", "site=𠮷", "--cluster-secret-file", "/s"]
+    flags = ["--node-id", "n1", "--data-dir", "/𠮷田", "--tag", "site=𠮷", "--peers", "n1=127.0.0.1:7101"]
+    flags += ["--cluster-secret-file", "/s"]
     settings = tomllib.loads(CliRunner().invoke(main, ["serve", *flags, "--print-config"]).stdout)
     assert (settings["data_dir"], settings["tags"]) == ("/𠮷田", {"site": "𠮷"})
