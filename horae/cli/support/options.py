@@ -67,7 +67,19 @@ class Time(click.ParamType[str]):
             self.fail(f"{value!r} is not a time such as 2026-12-26T07:00:00Z, {examples}.", param, ctx)
 
 
-FILE = click.Path(dir_okay=False, path_type=Path)
+class File(click.Path):
+    """The path of a file or a pipe. A library that reads it whole would never finish with a device like /dev/zero."""
+
+    def __init__(self, *, exists: bool = False) -> None:
+        super().__init__(exists=exists, dir_okay=False, path_type=Path)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if Path(value).is_char_device() and Path(value).resolve().name in ("zero", "full", "random", "urandom"):
+            self.fail(f"{value} is an endless device; name a file.", param, ctx)
+        return super().convert(value, param, ctx)
+
+
+FILE = File()
 DURATION = Duration()
 POSITIVE_DURATION = Duration(NumberRange(0, min_open=True))
 TIME = Time()

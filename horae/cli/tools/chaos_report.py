@@ -8,12 +8,13 @@ from chaos.checkers.verdict import check_history, has_passed, summary_line
 from chaos.history.events import History
 from chaos.history.file import InvalidHistory, read_history
 from chaos.report.page import render_report
+from horae.cli.support.options import File
 
 PAGE = click.Path(dir_okay=False, writable=True, path_type=Path)
 
 
 @click.command()
-@click.argument("history_file", metavar="HISTORY", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("history_file", metavar="HISTORY", type=File(exists=True))
 @click.option("-o", "--output", type=PAGE, help="Write an HTML report to this file. [default: print only the result]")
 def report(history_file: Path, output: Path | None) -> None:
     """Check the event history of a chaos test and render it as HTML.

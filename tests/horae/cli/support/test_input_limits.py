@@ -23,23 +23,26 @@ for command in sys.argv[1:]:
     print(json.dumps([result.exit_code, result.stderr]))
 """
 NEW_JOB = "job create --name a --schedule @daily --tz UTC"
-LIMIT_BY_COMMAND = {
-    "job validate -f long.yaml": "64 MiB of text",
-    "job validate -f many.yaml": "2,000,000 values",
-    "job validate -f merges.yaml": "2,000,000 values",
-    "k8s import long.yaml -o yaml": "64 MiB of text",
-    "job apply -f /dev/zero": "128 MiB",
-    "job create -f /dev/zero": "128 MiB",
-    "job batch /dev/zero": "256 MiB",
-    "crontab import /dev/zero --tz UTC -o yaml": "128 MiB",
-    "schedule preview --batch /dev/zero": "128 MiB",
-    "chaos fuzz --replay /dev/zero": "128 MiB",
-    "secret set a --from-file /dev/zero": "64 KiB",
-    f"{NEW_JOB} --url http://127.0.0.1:9/ --signing-secret-file /dev/zero": "64 KiB",
-    "run complete a --fence-token 1 --log-file /dev/zero": "1 MiB",
-    "serve --config /dev/zero": "1 MiB",
-    "worker --join http://127.0.0.1:9 --token-file /dev/zero": "64 KiB",
-    "--context zero job list": "64 KiB",
+CAUSE_BY_COMMAND = {
+    "job validate -f long.yaml": "limit of 64 MiB of text",
+    "job validate -f many.yaml": "limit of 2,000,000 values",
+    "job validate -f merges.yaml": "limit of 2,000,000 values",
+    "k8s import long.yaml -o yaml": "limit of 64 MiB of text",
+    "job apply -f /dev/zero": "limit of 128 MiB",
+    "job create -f /dev/zero": "limit of 128 MiB",
+    "job batch /dev/zero": "limit of 256 MiB",
+    "crontab import /dev/zero --tz UTC -o yaml": "limit of 128 MiB",
+    "schedule preview --batch /dev/zero": "limit of 128 MiB",
+    "chaos fuzz --replay /dev/zero": "limit of 128 MiB",
+    "secret set a --from-file /dev/zero": "limit of 64 KiB",
+    f"{NEW_JOB} --url http://127.0.0.1:9/ --signing-secret-file /dev/zero": "limit of 64 KiB",
+    "run complete a --fence-token 1 --log-file /dev/zero": "limit of 1 MiB",
+    "serve --config /dev/zero": "endless device",
+    "serve --tls-cert /dev/urandom": "endless device",
+    "worker --join http://127.0.0.1:9 --token-file /dev/zero": "endless device",
+    "chaos report /dev/zero": "endless device",
+    "--context ca job list": "no PEM certificates",
+    "--context zero job list": "limit of 64 KiB",
 }
 JOB = {"schedule": "0 2 * * *", "tz": "UTC", "target": {"type": "noop"}}
 
@@ -50,22 +53,23 @@ def nested_aliases(first: str, level: str = "[{}]") -> str:
 
 
 @pytest.mark.slow
-def test_endless_or_explosive_input_is_refused_with_its_limit(tmp_path: Path) -> None:
+def test_endless_or_explosive_input_is_refused_with_its_cause(tmp_path: Path) -> None:
     """One process runs all commands, because each would spend a second on starting."""
     (tmp_path / "long.yaml").write_text(nested_aliases("x" * 50_000))
     (tmp_path / "many.yaml").write_text(nested_aliases("[]"))
     (tmp_path / "merges.yaml").write_text(nested_aliases("{a: 1}", "{{<<: [{}]}}"))
     (tmp_path / "horae").mkdir()
     contexts = '[contexts.zero]\nservers = ["http://127.0.0.1:7"]\ntoken_file = "/dev/zero"\n'
+    contexts += '[contexts.ca]\nservers = ["https://127.0.0.1:7"]\nca_file = "/dev/zero"\n'
     (tmp_path / "horae/contexts.toml").write_text(contexts)
     environment = {"XDG_CONFIG_HOME": str(tmp_path), "HORAE_URL": "http://127.0.0.1:9"}
-    command = [sys.executable, "-c", RUN_CAPPED, *LIMIT_BY_COMMAND]
+    command = [sys.executable, "-c", RUN_CAPPED, *CAUSE_BY_COMMAND]
     finished = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert finished.returncode == 0, finished.stderr
     results = map(json.loads, finished.stdout.splitlines())
-    for (arguments, limit), (exit_code, error) in zip(LIMIT_BY_COMMAND.items(), results, strict=True):
+    for (arguments, cause), (exit_code, error) in zip(CAUSE_BY_COMMAND.items(), results, strict=True):
         assert exit_code in (1, 2), arguments
-        assert f"limit of {limit}" in error, arguments
+        assert cause in error, arguments
 
 
 @pytest.mark.slow
