@@ -5,6 +5,9 @@
     data: {"attempt":2,"offset":1030,"text":"twelve bytes"}
 
 Output that is not valid UTF-8 is sent as `base64` instead of `text`. A character is never split across events.
+
+The SDK has its own decoder, because neither package may import the other. httpx-sse could replace neither: it buffers
+an event without a limit, and reads only httpx's responses.
 """
 
 import base64

@@ -1,4 +1,7 @@
-"""ULIDs: unique identifiers that sort by creation time."""
+"""ULIDs: unique identifiers that sort by creation time.
+
+python-ulid is not used: its IDs go backwards when the clock does, and each takes six times as long, on every create.
+"""
 
 import re
 from collections.abc import Callable
