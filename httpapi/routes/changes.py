@@ -22,11 +22,12 @@ from httpapi.middleware.authorization import acting_as
 from httpapi.routes import groups, jobs, schedules, teams
 from node.interface.errors import HoraeError, Invalid, OutcomeUnknown, PreconditionFailed, Unavailable
 from node.interface.jobs import JobCreated, JobName, JobPut, NewJob
-from node.policy.resources import CHANGES_MAX, CalendarRequest, GroupRequest, TeamRequest
+from node.policy.resources import CalendarRequest, GroupRequest, TeamRequest
 from node.service.dry_run import DryRun
 from node.service.scheduler import Scheduler
 from node.service.state_changes import Delete, Pause, Resume, StateChange
 from statemachine.model.fields import doc
+from statemachine.model.limits import CHANGES_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.commands import CREATED_JOBS_MAX
 

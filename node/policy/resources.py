@@ -29,8 +29,6 @@ from statemachine.model.records import (
 )
 from statemachine.model.targets import TargetType
 
-CHANGES_MAX = 500
-"""Changes in one dry run."""
 TYPO_WORD_LENGTH_MIN = 4
 _WORD = re.compile(r"[a-z]+|[0-9]+")
 

@@ -443,3 +443,5 @@ LOG_MOVES_MS = 30_000
 TASK_WORKERS_SWEPT = 16
 ROWS_PER_RUN = 16
 """Reading this many small rows counts as one run in BULK_RUNS_MAX."""
+CHANGES_MAX = 500
+"""Changes in one request to /v1/changes."""

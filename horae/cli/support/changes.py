@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 
 from horae.cli.support.output import Json
-from node.policy.resources import CHANGES_MAX
+from statemachine.model.limits import CHANGES_MAX
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient, Refused, models

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.contexts import read_toml
+from node.base.text import MissingFile, UnreadableText, read_toml
 
 if TYPE_CHECKING:
     from node.base.keyring import Keyring
@@ -70,7 +70,12 @@ def own_secret_file() -> Path | None:
 
 def _text_settings() -> dict[str, str]:
     """Read the file without the options of `horae serve`, which take too long to import for every command."""
-    values = read_toml(SYSTEM_CONFIG, str(SYSTEM_CONFIG), missing_ok=True)
+    try:
+        values = read_toml(SYSTEM_CONFIG)
+    except MissingFile:
+        return {}
+    except UnreadableText as error:
+        raise click.UsageError(f"{SYSTEM_CONFIG}: {error}") from None
     return {name.replace("-", "_"): value for name, value in values.items() if isinstance(value, str)}
 
 

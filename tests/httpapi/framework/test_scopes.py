@@ -268,7 +268,7 @@ async def test_team_token_cannot_see_or_change_another_team(
         required = NEAREST_ROLES.get(required, required)
         status, text = await send(api, blue, red, route, query, body)
         assert status == (expected if ROLES.index(role) >= ROLES.index(required) else 403), (route, query, text)
-        if status == 200 and not route.endswith(("/v1/jobs:batch", "/v1/changes")):  # its error quotes the team in the request
+        if status == 200 and not route.endswith(("/v1/jobs:batch", "/v1/changes")):  # They quote the request.
             assert RED not in text and red["job_id"] not in text, (route, query, text)
         assert stored(backend, red) == before, (route, query)
 
