@@ -33,6 +33,7 @@ _SLOW: Codes = ("member_lagging", "node_not_ready", "api_unreachable", *_BACKGRO
 _TEAM_WAITS = Effects(local=_LATE, anywhere=("started_late", "jobs_late"))
 
 EFFECTS: dict[str, Effects] = {
+    "data_missing": Effects(anywhere=("no_quorum", "node_not_ready", "api_unreachable")),
     "outage": Effects(anywhere=_LATE),
     "disk_full": Effects(("member_down", "run_logs_lost", *_DOWN), _WITHOUT_MEMBER),
     "rebuilding": Effects(_DOWN, _WITHOUT_MEMBER),

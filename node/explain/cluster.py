@@ -7,6 +7,7 @@ from node.base.clock import rfc3339
 from node.base.version_hold import HOLD_REMEDY, describe_hold
 from node.base.wording import plural
 from node.explain.links import check_links, lossy_links, one_per_node, other_end
+from node.explain.lost_data import check_data
 from node.explain.member import SPACE_REMEDY
 from node.interface.cluster import ClusterView
 from node.interface.explanations import Finding, error, warning
@@ -27,6 +28,8 @@ def check_cluster(view: ClusterView, reports: Mapping[str, Report], clocks_ms: M
     lossy = list(check_links(losses))
     reported = list(one_per_node(_reported(view, reports, {finding.node for finding in lossy})))
     yield from lossy
+    if not view.quorum:
+        yield from check_data(reports)
     yield from _availability(view, reported, {sender for sender, _ in losses})
     for node in view.nodes:
         yield from _node(node)

@@ -137,6 +137,10 @@ class Rebuilding(Unavailable):
     """This node's database is damaged, and the node is rebuilding it from its peers. Use another node."""
 
 
+class DataMissing(Unavailable):
+    """No member that this node reaches has data. Check the disks' mounts. If no other has it, restore a backup."""
+
+
 class LogStoreUnavailable(Unavailable):
     """The log store is unavailable. Retry later; the node's log has the cause."""
 

@@ -34,7 +34,7 @@ ClusterCode = Literal[
     # Storage
     "disk_full", "disk_low", "disk_slow", "database_filling", "database_fragmented", "state_mismatch", "rebuilding",
     "corruption_alarm", "archive_files_missing", "archive_failed", "archive_behind", "backup_failed", "backup_overdue",
-    "run_logs_lost", "audit_stream_stalled", "audit_stream_gap",
+    "run_logs_lost", "audit_stream_stalled", "audit_stream_gap", "data_missing",
     # Dependencies
     "raft_frozen", "dns_unavailable", "s3_unavailable", "log_blocked",
     # Configuration

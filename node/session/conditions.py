@@ -62,8 +62,15 @@ class Conditions(NodePart):
         found |= {sender: reports[sender] for sender, reports in heard.items()}
         own = islice((finding for check in self._checks for finding in check()), FINDINGS_MAX)
         rows = [(one.code, one.severity, one.node, one.message[:MESSAGE_LENGTH_MAX], one.remedy) for one in own]
-        losses = {peer: link.loss for peer, link in self._log.status.links.items() if link.loss}
-        found[self._config.node] = Report(findings=rows, settings=self.settings, losses=losses)
+        status = self._log.status
+        found[self._config.node] = Report(
+            findings=rows,
+            settings=self.settings,
+            losses={peer: link.loss for peer, link in status.links.items() if link.loss},
+            is_empty=status.is_empty,
+            finds_no_data=status.finds_no_data,
+            members=status.members if status.cluster_id and status.joined and not status.quorum else (),
+        )
         return {node: report for node, report in sorted(found.items()) if report != Report()}
 
     async def run(self) -> None:

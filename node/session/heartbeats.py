@@ -37,6 +37,11 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     settings: dict[str, str] = {}
     losses: dict[str, float] = {}
     """The part of its packets that are lost, for each peer to which its link is lossy."""
+    is_empty: bool = False
+    finds_no_data: bool = False
+    """Both as in LogStatus."""
+    members: tuple[str, ...] = ()
+    """The members, if it has the cluster's data but no quorum. An empty member knows only those in its settings."""
 
 
 class Heartbeat(msgspec.Struct, frozen=True, kw_only=True, array_like=True):

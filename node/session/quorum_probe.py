@@ -59,6 +59,11 @@ class QuorumProbe:
         return self._refusal or status.describe_slow_disks() or (replay if self._is_advancing else "")
 
     @property
+    def finds_no_data(self) -> bool:
+        """True if probes fail because this node and all that it has met are empty."""
+        return self._log.status.finds_no_data
+
+    @property
     def failure(self) -> str:
         """The reason why probes fail."""
         return self.local_cause or "this node cannot reach a majority of the cluster"

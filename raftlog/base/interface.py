@@ -213,6 +213,10 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """The random ID that the cluster got when it was founded. Empty until a new node has found its cluster."""
     waiting_reason: str = ""
     """The reason why this node belongs to no cluster yet or applies no entries. Otherwise empty."""
+    is_empty: bool = False
+    """True while this node's store belongs to no cluster, and is neither restored nor being rebuilt."""
+    finds_no_data: bool = False
+    """True if every configured member and every other node that this one has met is empty, and none may bootstrap."""
     is_receiving_snapshot: bool = False
     """True while this node receives the state from the leader. `waiting_reason` then gives the progress."""
     proposals_pending: int = 0

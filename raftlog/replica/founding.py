@@ -31,6 +31,10 @@ LOG_AFTER_S: Final = 5.0
 """Time that a reason for waiting must last to be logged. A node that joins a healthy cluster finds it sooner."""
 
 
+def _is_empty(store: StoreReport) -> bool:
+    return not (store.cluster_id or store.origin or store.is_rebuilding or store.upgrade)
+
+
 class Founding:
     """One node's part in founding or finding its cluster. Writes are part of the tick's transaction.
 
@@ -68,6 +72,17 @@ class Founding:
     @property
     def cluster_id(self) -> str:
         return self._own.cluster_id
+
+    @property
+    def is_empty(self) -> bool:
+        return _is_empty(self._own)
+
+    def finds_no_data(self) -> bool:
+        """Return whether all initial members and all other known nodes are empty, with no founding to come."""
+        if not self.is_empty or len(self._initial_stores()) < len(self._own.members):
+            return False
+        stores = (self._own, *self._peers.values(), *self._survivors.values())
+        return all(_is_empty(store) and not store.may_found for store in stores)
 
     def message(self, term: int) -> StoreReport | None:
         """Return the first message for a new connection, or None if the cluster ID is fixed by the configuration."""
@@ -158,9 +173,8 @@ class Founding:
             )
         if store.cluster_id:
             return (
-                f"{peer} has the data of cluster {store.cluster_id}, so this node is waiting for that cluster's "
-                f"leader; if it has none, the log of {peer} says why, and if most members are lost for good, run "
-                "`horae cluster recover` on a survivor"
+                f"{peer} has the data of cluster {store.cluster_id} and this node does not, so it is waiting for that "
+                "cluster's leader; if most members are lost for good, run `horae cluster recover` on a survivor"
             )
         if peer in own.members and store.is_rebuilding:
             return f"{peer} is rebuilding a damaged database, so this node is waiting for the cluster's leader"

@@ -725,6 +725,8 @@ class RaftNode:
             disconnected=self._core.disconnected_members(),
             cluster_id=self._founding.cluster_id,
             waiting_reason=self._founding.waiting_reason() or self._core.waiting_reason(),
+            is_empty=self._founding.is_empty,
+            finds_no_data=self._founding.finds_no_data(),
             is_receiving_snapshot=self._core.is_receiving_snapshot(),
             proposals_pending=len(self._proposals),
             apply_lag_s=self._apply_lag.seconds(self._core.last_applied, self._clock()),
@@ -742,7 +744,7 @@ class RaftNode:
 
 def _key_fields(status: LogStatus) -> tuple[object, ...]:
     """Return the fields whose changes are reported immediately."""
-    cluster = status.cluster_id, status.waiting_reason
+    cluster = status.cluster_id, status.waiting_reason, status.finds_no_data
     peers = status.members, status.disconnected, status.slow_disks
     return status.role, status.leader, status.term, status.quorum, peers, status.snapshots_received, cluster
 

@@ -14,6 +14,7 @@ from horae.cli.support.connection import current_cluster_id, current_tls, curren
 from horae.cli.support.findings import describe_findings
 from horae.cli.support.output import Json, show
 from node.explain.causes import by_cause
+from node.explain.lost_data import no_data
 from node.interface.explanations import Finding, FindingKey, error, warning
 
 if TYPE_CHECKING:
@@ -33,9 +34,10 @@ TWO_CLUSTERS = (
     "backup from each cluster: the newer one may be empty. See docs/runbooks/recover.md#two-clusters."
 )
 NO_QUORUM_HINT = (
-    "Start any member that is down. To inspect a node that was restarted without a quorum, set HORAE_TOKEN to the "
-    "output of `horae token bootstrap`."
+    "A node that started without a quorum may be unable to check your token. To see its findings, run "
+    "`horae token bootstrap` on a member, and set HORAE_TOKEN to the output."
 )
+DATA_MISSING = "urn:horae:error:data-missing"
 
 
 @click.command()
@@ -90,6 +92,7 @@ async def _collect(server: str, jobs_max: int | None) -> tuple[list[Finding], bo
     verdicts: dict[str, Json] = {}
     failures = dict.fromkeys(parse_addresses(server), ("It did not respond in time.", HUNG_HINT))
     names: dict[str, str] = {}  # The addresses without their passwords.
+    empty: list[str] = []  # An empty node knows no tokens, so its error is all that it can tell.
     was_refused = False
 
     async def ask(address: str) -> None:
@@ -106,6 +109,8 @@ async def _collect(server: str, jobs_max: int | None) -> tuple[list[Finding], bo
                 failures[address] = problem.detail.removeprefix(f"{client.address}: "), _remedy_for(problem)
                 if isinstance(problem, NoQuorum):
                     failures[address] = await _why_not_ready(client) or problem.detail, _remedy_for(problem)
+                    if problem.problem.get("type") == DATA_MISSING:
+                        empty.append(address)
 
     with suppress(TimeoutError):
         async with asyncio.timeout(None) as deadline:
@@ -118,7 +123,10 @@ async def _collect(server: str, jobs_max: int | None) -> tuple[list[Finding], bo
     outside = [
         report("server_unavailable", f"{names[url]}: {cause}", remedy, nodes.get(urlsplit(names[url]).netloc))
         for url, (cause, remedy) in failures.items()
+        if verdicts or url not in empty
     ]
+    if empty and not verdicts:
+        outside.append(no_data(sorted(names[url] for url in empty)))
     usable = [address for address, verdict in verdicts.items() if verdict["quorum"]]
     expected = current_cluster_id()[0]
     if len({expected, *(verdict["cluster_id"] for verdict in verdicts.values())} - {""}) > 1:

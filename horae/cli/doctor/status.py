@@ -64,8 +64,12 @@ def status(server: str, output: str | None, team: str | None, period: str, watch
 
 
 def _describe(view: Json, period: str) -> str:
+    if view["cluster"]["stale_s"] is None:  # The node has no data, so every count would be a false zero.
+        return f"This node has no data, so the jobs are unknown.\n\n{describe_findings(view['findings'])}"
     counts, total = _job_counts(view), view["total"]
     healths = ", ".join(f"{count:,} {health}" for health, count in counts.items() if count and health != "total")
+    if not view["cluster"]["quorum"]:  # A job becomes late only through a write.
+        healths = "health unknown without a quorum"
     summary = [
         ("Jobs", f"{counts['total']:,}" + (f" ({healths})" if healths else "")),
         ("Running", _running(view)),

@@ -373,13 +373,20 @@ class Cluster(BaseService):
         checks = view.replica_checks()
         skews_s = self._skews.skews_s([node for node, session in sessions.items() if session.live and is_current])
         reachable = {node: _is_reachable(node, status) for node in sessions}
+        heard = self._heartbeats.applied_indexes
+        # A session outlives its node's data, so the heartbeats of a connected node overrule it.
+        applied = {
+            node: heard[node] if reachable[node] and node in heard else max(session.applied_index, heard.get(node, 0))
+            for node, session in sessions.items()
+        }
+        present = {node for node, one in sessions.items() if reachable[node] and applied[node] >= one.applied_index}
         return [
             NodeResponse(
                 node=node,
                 http=session.http,
                 raft=session.raft,
                 role=_role_of(session, status),
-                live=session.live if is_current else (session.live and reachable[node]) or None,
+                live=session.live if is_current else (session.live and node in present) or None,
                 reachable=reachable[node],
                 connection_error=status.peer_errors.get(node),
                 buckets=buckets[node],
@@ -389,7 +396,7 @@ class Cluster(BaseService):
                 kind_slots=session.kind_slots,
                 tags=session.tags,
                 keys=None if session.keys is None else NodeKeysResponse(**asdict(session.keys)),
-                applied_index=max(session.applied_index, self._heartbeats.applied_indexes.get(node, 0)) or None,
+                applied_index=applied[node] or None,
                 draining=_is_draining(session),
                 disk_low=node in status.low_disks or node in status.left_with_low_disks,
                 slow_commit_s=status.slow_disks.get(node),

@@ -13,7 +13,7 @@ from contextlib import (
 
 from node.base.keyring import KeyStore
 from node.interface.access import CALLER
-from node.interface.errors import NotFound, Rebuilding, Unauthorized, Unavailable
+from node.interface.errors import DataMissing, NotFound, Rebuilding, Unauthorized, Unavailable
 from node.interface.jobs import JobName, JobRef
 from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page, PageOptions, Read
 from node.interface.shared_limit import SharedLimit
@@ -56,6 +56,8 @@ class Reads:
         except LogOverloaded as error:
             raise Unavailable(f"Cannot read now: {error}. Retry, or use another node.") from error
         except LogError as error:
+            if self._probe.finds_no_data:
+                raise DataMissing from error
             if cause := self._probe.local_cause:
                 raise Unavailable(f"Cannot read now: {cause}. Retry, or use another node.") from error
             raise Unavailable from error

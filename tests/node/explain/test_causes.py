@@ -44,6 +44,7 @@ def outline(findings: list[Finding]) -> str:
         "no_task_worker @red > jobs_late > tick_overdue @red | tick_overdue @tan",
         "!tick_overdue | no_task_worker @red",
         "!member_down n3 | tick_overdue @red",
+        "!data_missing > !no_quorum n1 > !node_not_ready n2 > server_unavailable n2 | server_unavailable",
         "of_a_later_release n1",
     ],
 )

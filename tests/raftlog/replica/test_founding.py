@@ -90,6 +90,20 @@ def test_one_member_with_bootstrap_is_enough_and_none_is_not(new: Bench) -> None
     assert len(leaders(new)) == 1
 
 
+def test_node_finds_no_data_only_once_all_members_are_empty_and_none_may_found(new: Bench) -> None:
+    start(new, "n1", "n2", bootstrap=False)
+    assert new.nodes["n1"].status.is_empty and not new.nodes["n1"].status.finds_no_data
+    start(new, "n3", bootstrap=False)
+    assert all(node.status.finds_no_data for node in new.nodes.values())
+    new.crash("n3")
+    start(new, "n3")
+    wipe(new, "n2", "n3")
+    new.run(4)
+    start(new, "n2", "n3", bootstrap=False)
+    assert [name for name, node in sorted(new.nodes.items()) if node.status.is_empty] == ["n2", "n3"]
+    assert not any(node.status.finds_no_data for node in new.nodes.values())
+
+
 @pytest.mark.parametrize("bootstrap", [True, False])
 def test_different_peers_matter_only_for_founding(new: Bench, bootstrap: bool) -> None:
     new.start("n2", bootstrap=False, peers=("n1", "n2"))

@@ -63,6 +63,17 @@ def test_node_that_refuses_the_request_says_what_it_waits_for(horae: Horae, serv
     assert "pass --bootstrap" in findings(horae, "doctor", exit_code=3)["server_unavailable"]["message"]
 
 
+def test_nodes_without_data_are_one_cause_even_if_they_cannot_check_tokens(horae: Horae, server: Server) -> None:
+    server.backend.lose_quorum()
+    server.backend.log.status_changes |= {"is_empty": True, "finds_no_data": True, "waiting_reason": "it is empty"}
+    server.backend.not_ready = "it is empty"
+    server.backend.intercept("tokens.are_required", lambda _: server.backend.service.cluster.status())
+    both = f"{server.address},{server.address.replace('127.0.0.1', 'localhost')}"
+    [found] = json.loads(horae("doctor", "--server", both, exit_code=3).stdout)["findings"]
+    assert found["code"] == "data_missing" and all(address in found["message"] for address in both.split(","))
+    assert "restore a backup" in horae("status", exit_code=3).stderr
+
+
 def test_hung_address_is_not_awaited(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("horae.cli.doctor.command.STRAGGLERS_S", 0)
     with socket.create_server(("127.0.0.1", 0)) as hung:

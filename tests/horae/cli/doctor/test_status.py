@@ -38,8 +38,10 @@ def test_failing_jobs_come_first_and_fit_the_terminal(
 
 def test_without_a_quorum_local_data_is_shown(horae: Horae, server: Server) -> None:
     assert "leader n1" in horae("status", "-o", "table").stdout
+    server.backend.create_job()
     server.backend.lose_quorum()
-    assert "NO QUORUM" in horae("status", "-o", "table", exit_code=3).stdout
+    text = horae("status", "-o", "table", exit_code=3).stdout
+    assert "NO QUORUM" in text and "1 healthy" not in text
 
 
 @pytest.mark.parametrize("is_slow", [True, False])
