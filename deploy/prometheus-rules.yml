@@ -54,7 +54,7 @@ groups:
       - record: horae:member_alert
         expr: >-
           max by (alertstate) (ALERTS{alertname="HoraeNoLeader"} or ALERTS{alertname=~"HoraeError|HoraeWarning",
-          code=~"member_down|no_quorum|node_not_ready|member_lagging|raft_frozen|rebuilding|data_missing|disk_full|disk_slow|cpu_starved|link_slow|link_lossy"})
+          code=~"member_down|no_quorum|node_not_ready|member_lagging|raft_frozen|rebuilding|data_missing|cluster_starting|disk_full|disk_slow|cpu_starved|link_slow|link_lossy"})
       # Present while such an alert is about to fire, and for as long after it as the rules below look back.
       - record: horae:member_incident
         expr: max(horae:member_alert or max_over_time(horae:member_alert{alertstate="firing"}[15m]))

@@ -71,6 +71,8 @@ UPLOAD_GRACE_S = 0.5
 """Time allowed for pending run log uploads at shutdown. The remaining logs are uploaded after the next start."""
 STALLED_S = 2.0
 """Time without a tick loop step after which the node is not ready: four times the longest interval."""
+STARTING_S = 30.0
+"""Time for which its start explains why a node has no session. An election and the session take a few seconds."""
 LEADERSHIP_TRANSFER_S = 1.0
 """Time allowed for leadership transfer at shutdown. It normally takes one round trip and two commits."""
 
@@ -102,12 +104,13 @@ class Runtime(NodePart):
         self._tzdata = tzdata
         self._other_tzdata: dict[str, str] = {}
         self._skews = skews
+        self._starting_until_s = float("-inf")
         self.reaper = Reaper(executors)
         self._key_check = KeyCheck(config.keys, reader)
         self.loop_lag = LoopLag(clock.monotonic)
         self.probe = QuorumProbe(log, clock, every_s=config.quorum_probe_every_s)
         self.heartbeats = Heartbeats(context)
-        self.conditions = Conditions(context, self.heartbeats)
+        self.conditions = Conditions(context, self.heartbeats, self._is_starting)
         self._lag = LagMonitor(context, self.heartbeats, self.probe, cpu_waits)
         self.conditions.add(lambda: check_lag(config.node, self._lag))
         session_client = SessionClient(
@@ -204,6 +207,7 @@ class Runtime(NodePart):
         await self._logs.stop()
 
     async def _run(self) -> None:
+        self._starting_until_s = self._clock.monotonic() + STARTING_S
         self._log.subscribe(self._config.node, self._on_events)
         self._log.subscribe(EVERY_NODE, self._on_events)
         self.heartbeats.subscribe(self._on_heartbeat)
@@ -274,10 +278,15 @@ class Runtime(NodePart):
         if self._lag.is_behind:
             return "this node lags behind the majority"
         if not self.runner.may_start():
-            return "this node has no valid session"
+            return "this node is opening its first session" if self._is_starting() else "this node has no valid session"
         if self._clock.monotonic() - self._ticks.last_step_s > STALLED_S:
             return "scheduling on this node has stalled"
         return self._key_check.outdated()
+
+    def _is_starting(self) -> bool:
+        """Return whether this node has only just started. A node that waits for its data has another problem."""
+        is_recent = self._clock.monotonic() < self._starting_until_s
+        return is_recent and not self.runner.has_had_session and not self._log.status.waiting_reason
 
     def _on_status(self, status: LogStatus) -> None:
         self._leader.on_status(status)

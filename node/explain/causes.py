@@ -34,6 +34,7 @@ _TEAM_WAITS = Effects(local=_LATE, anywhere=("started_late", "jobs_late"))
 
 EFFECTS: dict[str, Effects] = {
     "data_missing": Effects(anywhere=("no_quorum", "node_not_ready", "api_unreachable")),
+    "cluster_starting": Effects(anywhere=("outage", "no_matching_node", *_CUT_OFF, *_WITHOUT_MEMBER)),
     "outage": Effects(anywhere=_LATE),
     "disk_full": Effects(("member_down", "run_logs_lost", *_DOWN), _WITHOUT_MEMBER),
     "rebuilding": Effects(_DOWN, _WITHOUT_MEMBER),

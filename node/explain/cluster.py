@@ -5,10 +5,10 @@ from statistics import median_low
 
 from node.base.clock import rfc3339
 from node.base.version_hold import HOLD_REMEDY, describe_hold
-from node.base.wording import plural
+from node.base.wording import listed, plural
 from node.explain.links import check_links, lossy_links, one_per_node, other_end
 from node.explain.lost_data import check_data
-from node.explain.member import SPACE_REMEDY
+from node.explain.member import SPACE_REMEDY, WAIT_REMEDY
 from node.interface.cluster import ClusterView
 from node.interface.explanations import Finding, error, warning
 from node.interface.responses import NodeResponse
@@ -30,6 +30,7 @@ def check_cluster(view: ClusterView, reports: Mapping[str, Report], clocks_ms: M
     yield from lossy
     if not view.quorum:
         yield from check_data(reports)
+    yield from _starting(view, reports)
     yield from _availability(view, reported, {sender for sender, _ in losses})
     for node in view.nodes:
         yield from _node(node)
@@ -65,6 +66,15 @@ def _reported(view: ClusterView, reports: Mapping[str, Report], lossy: Collectio
             if code not in untrue:
                 cause = other_end(reports, reporter, node) if code == "peer_unreachable" else None
                 yield Finding(code=code, severity=severity, node=node, message=message, remedy=remedy, caused_by=cause)
+
+
+def _starting(view: ClusterView, reports: Mapping[str, Report]) -> Iterator[Finding]:
+    """Yield a finding while most members are starting. Fewer cannot explain what the whole cluster lacks."""
+    voters = [node.node for node in view.nodes if node.role in VOTERS]
+    starting = [node for node in voters if node in reports and reports[node].is_starting]
+    if 2 * len(starting) > len(voters):
+        subject = f"Nodes {listed(starting)} are" if starting[1:] else f"Node {starting[0]} is"
+        yield warning("cluster_starting", f"{subject} starting.", WAIT_REMEDY)
 
 
 def _availability(view: ClusterView, reported: Sequence[Finding], measuring: set[str]) -> Iterator[Finding]:
@@ -160,9 +170,9 @@ def _configuration(view: ClusterView, reports: Mapping[str, Report], heard: set[
     for name in {name for report in reports.values() for name in report.settings if not releases}:
         settings[name] = [(node, reports.get(node, Report()).settings.get(name, "unset")) for node in sorted(heard)]
     for name, values in settings.items():
-        if listed := _differences(values):
+        if differences := _differences(values):
             remedy = f"Give every member the same {name}, and restart them one at a time."
-            yield warning("settings_differ", f"The members differ in {name}: {listed}.", remedy)
+            yield warning("settings_differ", f"The members differ in {name}: {differences}.", remedy)
     keys = [node.keys for node in live if node.keys]
     is_rotating = any(len(one.cluster_secrets) > 1 or len(one.encryption_keys) > 1 for one in keys)
     if is_rotating or len({one.version for one in keys}) > 1:

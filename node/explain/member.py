@@ -22,9 +22,12 @@ ARCHIVE_LAG_MAX_S = 600
 CONNECTED_REMEDY = "Enough members are connected, so see their findings and logs (docs/runbooks/diagnose.md#no-quorum)."
 SPACE_REMEDY = "Add disk space, or keep fewer runs and logs (docs/runbooks/disk-space.md)."
 START_REMEDY = "Start or reconnect the missing members, and keep every data directory (docs/runbooks/diagnose.md)."
+WAIT_REMEDY = "Wait a few seconds, and check again."
 
 
-def check_raft(status: LogStatus, probe: QuorumProbe, not_ready: str | None) -> Iterator[Finding]:
+def check_raft(
+    status: LogStatus, probe: QuorumProbe, not_ready: str | None, *, is_starting: bool = False
+) -> Iterator[Finding]:
     """Yield the problems with this member's quorum, readiness and connections."""
     node = status.node
     if probe.is_raft_silent:
@@ -36,7 +39,8 @@ def check_raft(status: LogStatus, probe: QuorumProbe, not_ready: str | None) -> 
         remedy = CONNECTED_REMEDY if 2 * len(reached) > len(status.members) else START_REMEDY
         yield error("no_quorum", f"Node {node} has no quorum. It reaches {counts}.", remedy, node)
     elif not_ready and node not in status.low_disks:
-        yield error("node_not_ready", f"Node {node} is not ready: {not_ready}.", "Read its log.", node)
+        remedy = WAIT_REMEDY if is_starting else "Read its log."
+        yield error("node_not_ready", f"Node {node} is not ready: {not_ready}.", remedy, node)
     remedy = "Check that it is running. Then check --peers, DNS, the firewall, the certificates and the cluster secret."
     for peer, cause in status.peer_errors.items():
         if cause:

@@ -100,6 +100,8 @@ def _is_blocked_by_team(view: ReadView, obstacles: Obstacles, run: Run | None) -
         return False
     if run.waits_for is WaitsFor.TASK_WORKER:
         return True
+    if not any(session.live for session in view.sessions()):
+        return False  # No team's run can start.
     wait = obstacles.of(run, view.team(run.team), view.team_use(run.team), None)
     return wait is not None and wait.cause in TEAM_CAUSES
 

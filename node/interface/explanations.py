@@ -30,7 +30,7 @@ ClusterCode = Literal[
     # Members
     "no_quorum", "member_down", "quorum_at_risk", "node_not_ready", "peer_unreachable", "api_unreachable",
     "node_draining", "node_stalled", "runs_held", "workers_unavailable", "clock_skew", "clock_jump",
-    "member_lagging", "cpu_starved", "link_slow", "link_lossy",
+    "member_lagging", "cpu_starved", "link_slow", "link_lossy", "cluster_starting",
     # Storage
     "disk_full", "disk_low", "disk_slow", "database_filling", "database_fragmented", "state_mismatch", "rebuilding",
     "corruption_alarm", "archive_files_missing", "archive_failed", "archive_behind", "backup_failed", "backup_overdue",

@@ -178,6 +178,10 @@ class Runner:
         """The current session's incarnation, or None."""
         return self._keeper.incarnation
 
+    @property
+    def has_had_session(self) -> bool:
+        return self._keeper.acknowledged_s > float("-inf")
+
     def may_start(self) -> bool:
         """Return whether the lease allows an attempt to start now."""
         return self._keeper.may_start(self._clock.boottime())

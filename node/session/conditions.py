@@ -16,6 +16,8 @@ from node.session.heartbeats import Heartbeat, Heartbeats, Report
 from raftlog.base.errors import LogError
 
 REPORT_EVERY_S = 2.0
+REPORT_WHILE_STARTING_S = 0.5
+"""The interval while a member starts. Until its first report arrives, the others take it to be down."""
 REPORT_KEPT_S = 7.0
 COUNTED_S = 900.0
 """Time for which the rise of a counter stays a finding."""
@@ -26,9 +28,10 @@ MESSAGE_LENGTH_MAX = 600
 class Conditions(NodePart):
     """The local findings of this member and of the others."""
 
-    def __init__(self, context: NodeContext, heartbeats: Heartbeats) -> None:
+    def __init__(self, context: NodeContext, heartbeats: Heartbeats, is_starting: Callable[[], bool]) -> None:
         super().__init__(context)
         self._heartbeats = heartbeats
+        self.is_starting = is_starting
         self._checks: list[Callable[[], Iterable[Finding]]] = []
         self._heard: dict[str, tuple[float, dict[str, Report]]] = {}
         self.settings: dict[str, str] = {}
@@ -67,6 +70,7 @@ class Conditions(NodePart):
             findings=rows,
             settings=self.settings,
             losses={peer: link.loss for peer, link in status.links.items() if link.loss},
+            is_starting=self.is_starting(),
             is_empty=status.is_empty,
             finds_no_data=status.finds_no_data,
             members=status.members if status.cluster_id and status.joined and not status.quorum else (),
@@ -77,7 +81,7 @@ class Conditions(NodePart):
         """Send the reports while there are any, and once more to clear them."""
         reports: dict[str, Report] = {}
         while True:
-            await asyncio.sleep(until_next(REPORT_EVERY_S))
+            await asyncio.sleep(until_next(REPORT_WHILE_STARTING_S if self.is_starting() else REPORT_EVERY_S))
             previous, reports = reports, self.reports(relayed=False)
             if reports or previous:
                 with suppress(LogError):

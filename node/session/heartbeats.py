@@ -37,6 +37,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     settings: dict[str, str] = {}
     losses: dict[str, float] = {}
     """The part of its packets that are lost, for each peer to which its link is lossy."""
+    is_starting: bool = False
+    """True from its start until its first session, for a limited time."""
     is_empty: bool = False
     finds_no_data: bool = False
     """Both as in LogStatus."""

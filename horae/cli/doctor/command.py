@@ -178,7 +178,9 @@ def _merged(verdicts: Sequence[Json]) -> list[Finding]:
         known, is_trusted = {one.key for one in merged}, verdict["quorum"] or not has_majority
         merged += [one for one in findings if one.key not in known and (is_trusted or one.node == verdict["node"])]
     # The others hear only after a few seconds that a node has become ready.
-    return [one for one in merged if one.code not in READINESS or one.key in own.get(one.node, {one.key})]
+    merged = [one for one in merged if one.code not in READINESS or one.key in own.get(one.node, {one.key})]
+    is_ready = not any(one.code in READINESS for one in merged)
+    return [one for one in merged if not (is_ready and one.code == "cluster_starting")]
 
 
 def _finding_of(body: Json) -> Finding:

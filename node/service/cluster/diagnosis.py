@@ -129,7 +129,9 @@ class Diagnosis(BaseService):
     def _check_member(self) -> Iterator[Finding]:
         status, reader = self._deps.log.status, self._reads.reader
         space, tzdata = self._measure(self._clock.monotonic() // MEASURE_EVERY_S)
-        yield from member.check_raft(status, self._probe, self._cluster.ready())
+        yield from member.check_raft(
+            status, self._probe, self._cluster.ready(), is_starting=self.conditions.is_starting()
+        )
         yield from member.check_storage(status, space, self._archive_status())
         with reader.read_view() as view:
             backups, missing = view.backup_status(), self._deps.keys.missing(view.secrets_by_key())

@@ -45,6 +45,7 @@ def outline(findings: list[Finding]) -> str:
         "!tick_overdue | no_task_worker @red",
         "!member_down n3 | tick_overdue @red",
         "!data_missing > !no_quorum n1 > !node_not_ready n2 > server_unavailable n2 | server_unavailable",
+        "!cluster_starting > !node_not_ready n1 > !tick_overdue > no_matching_node | !member_down n3",
         "of_a_later_release n1",
     ],
 )

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from chaos.fuzz.cluster import MemoryNode
+from node.runtime import STARTING_S
 from node.session.lag import RECOVERY_S, STUCK_S
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Session
@@ -147,7 +148,7 @@ def test_survivor_is_not_behind_members_that_have_never_been_current(
     delays_s |= dict.fromkeys(NAMES, 99)
     cluster.crash("n1", 0.1)
     cluster.crash("n3", 0.1)
-    cluster.run(15)
+    cluster.run(STARTING_S + 5)
     assert "lags behind" not in caplog.text
     verdict = cluster.wait_for(cluster.nodes["n2"].node.service.diagnosis.get())
     assert {one.code for one in verdict.findings} == {"no_quorum"}

@@ -193,6 +193,15 @@ async def test_person_sees_the_findings_of_all_their_teams(backend: Backend) -> 
             assert {one["team"] for one in found} - {None} == teams
 
 
+async def test_team_is_not_blamed_for_overdue_ticks_while_no_node_is_live(backend: Backend) -> None:
+    backend.fire(await backend.create_job(team="red"))
+    backend.expire_session()
+    backend.clock.now_ms += 30_000
+    assert [one.team for one in (await backend.service.diagnosis.get()).findings if one.code == "tick_overdue"] == [
+        None
+    ]
+
+
 async def test_overdue_ticks_of_one_team_hide_no_others(backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.cluster.diagnosis.SWEEP_ROWS_MAX", 3)
     task, jobs = {"type": "task", "application": "shop", "task": "mail"}, {}

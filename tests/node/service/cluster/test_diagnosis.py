@@ -10,7 +10,8 @@ import msgspec
 import pytest
 
 from node.interface.explanations import warning
-from node.session.conditions import REPORT_KEPT_S
+from node.runtime import STARTING_S
+from node.session.conditions import REPORT_KEPT_S, REPORT_WHILE_STARTING_S
 from raftlog.base.interface import NOTES
 from statemachine.model.job_spec import JobRequest, Notify
 from statemachine.model.targets import HttpTarget
@@ -59,6 +60,28 @@ def test_members_fail_and_return(cluster: MemoryCluster) -> None:
     cluster.crash("n2", 12)
     assert agreed(cluster, 8) == {("no_quorum", "n1"), ("member_down", "n2"), ("member_down", "n3")}
     assert agreed(cluster, 15) == set()
+
+
+def test_restart_of_all_members_is_one_cause(cluster: MemoryCluster) -> None:
+    request = JobRequest(name="steady", schedule="@every 1s", target=HttpTarget(url="http://target/1"))
+    cluster.call(lambda api: api.jobs.create(request))
+    cluster.run(2)
+    for name in cluster.nodes:
+        cluster.crash(name, 20)
+    cluster.run(20 + REPORT_WHILE_STARTING_S)
+    roots: list[set[str]] = []
+    for _ in range(40):
+        cluster.run(0.2)
+        findings = cluster.wait_for(cluster.nodes["n1"].node.service.diagnosis.get()).findings
+        roots.append({one.code for one in findings if one.caused_by is None})
+    assert roots[0] == {"cluster_starting"} and "cluster_starting" not in roots[-1]
+    assert all(codes in ({"cluster_starting"}, {"outage"}, set()) for codes in roots)
+
+
+def test_start_explains_nothing_for_long(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.runner.runner.Runner.has_had_session", False)
+    assert agreed(cluster, 3) == {("cluster_starting", None)}
+    assert agreed(cluster, STARTING_S) == set()
 
 
 def test_setting_that_one_member_has_is_reported(cluster: MemoryCluster) -> None:
