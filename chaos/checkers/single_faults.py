@@ -141,6 +141,8 @@ def _misdiagnoses(history: History, fault: Fault) -> Iterator[str]:
     victims = members.intersection(fault.description.split()[1].split("+"))
     named: list[str | None] = [*victims] or [None]
     required = {(code, None if code in OF_CLUSTER else node) for code in expected.codes for node in named}
+    if fault.kind == "members" and len(members - victims) == 2:
+        required.add(("quorum_at_risk", None))  # The two members that remain need each other.
     true = required | {*product(expected.also, [*victims, None]), *product(expected.of_others, members)}
     symptoms: set[Seen] = {*product(OF_VICTIM, victims), *product(OF_WORK, [None])}
     unrelated = _unrelated(history, fault)

@@ -96,9 +96,20 @@ def _availability(view: ClusterView, reported: Sequence[Finding], measuring: set
         message = f"Node {name} is down, hung or cut off. {next(causes, 'It does not renew its session.')}"
         remedy = "Check its machine and network, and restart it. If its data is lost, see docs/runbooks/members.md."
         yield error("member_down", message, remedy, name)
-    if view.quorum and absent and len(voters) - len(absent) == len(voters) // 2 + 1:
-        message = f"Only {len(voters) - len(absent)} of {len(voters)} members work, so no other may fail."
+    if view.quorum:
+        yield from _margin(len(voters), len(voters) - len(absent))
+
+
+def _margin(members: int, working: int) -> Iterator[Finding]:
+    """Yield a finding if one more failure would stop the cluster. Nobody expects a lone member to survive one."""
+    if members == 1 or working != members // 2 + 1:
+        return
+    if working < members:
+        message = f"Only {working} of {members} members work, so no other may fail."
         yield warning("quorum_at_risk", message, "Bring the missing members back before you restart another one.")
+    else:
+        message = f"The cluster has only {members} members, and stops if either fails."
+        yield warning("quorum_at_risk", message, "Add a third member (docs/runbooks/members.md).")
 
 
 def _node(node: NodeResponse) -> Iterator[Finding]:

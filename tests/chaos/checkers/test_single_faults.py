@@ -87,6 +87,13 @@ def test_valid_history_passes(checker: Checker) -> None:
     assert list(checker(history(*RIGHT, ("node_not_ready", "n2"), late_s=14))) == []
 
 
+@pytest.mark.parametrize(("found", "is_valid"), [((), False), ((("quorum_at_risk", None),), True)])
+def test_two_remaining_members_must_report_their_risk(found: tuple[Seen, ...], is_valid: bool) -> None:
+    [fault] = (base := history(*found)).faults
+    removal = replace(base, faults=[replace(fault, description="members n2 removed for 30 s")])
+    assert (not list(findings_name_the_fault(removal))) == is_valid
+
+
 @pytest.mark.parametrize(("healing_s", "violations"), [(37.9, 0), (38.1, 1)])
 def test_finding_may_end_once_healing_has_begun(healing_s: float, violations: int) -> None:
     [fault] = (base := history(*RIGHT, until_s=38)).faults

@@ -15,7 +15,7 @@ from node.explain import member
 from node.explain.causes import by_cause
 from node.explain.cluster import check_cluster
 from node.interface.cluster import ArchiveStatus
-from node.interface.explanations import ClusterCode
+from node.interface.explanations import ClusterCode, Finding
 from node.interface.responses import NodeKeysResponse
 from node.session.heartbeats import Report
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
@@ -34,6 +34,11 @@ ALARM: Any = {"node": "n2", "raised_ms": 1, "reason": "a token"}
 
 def brief(findings: Any) -> str:
     return ", ".join(f"{one.severity} {one.code} {one.node or ''}".strip() for one in findings)
+
+
+def check_pair(*arguments: Any) -> list[Finding]:
+    """Check a cluster of two members, without the finding that its size alone causes."""
+    return [one for one in check_cluster(*arguments) if one.code != "quorum_at_risk"]
 
 
 def test_every_code_is_documented() -> None:
@@ -74,11 +79,19 @@ async def test_faults_in_the_status(backend: Backend) -> None:
     ]
     for of_n2, of_cluster, expected in cases:
         nodes = [view.nodes[0], msgspec.structs.replace(view.nodes[1], **of_n2)]
-        found = list(check_cluster(replace(view, nodes=nodes, **of_cluster), {}, {"n1": 0}))
+        found = check_pair(replace(view, nodes=nodes, **of_cluster), {}, {"n1": 0})
         assert brief(found) == expected and ALARM["reason"] not in str(found)
-    assert not brief(check_cluster(view, {"n1": Report(settings={"a": "b"})}, {"n1": 0})), "n2 is only silent"
+    assert not brief(check_pair(view, {"n1": Report(settings={"a": "b"})}, {"n1": 0})), "n2 is only silent"
     for skew_ms, expected in ((400, ""), (1000, "warning clock_skew n2"), (-30_000, "error clock_skew n2")):
-        assert brief(check_cluster(view, {}, {"n1": 0, "n2": skew_ms, "n3": 0})) == expected
+        assert brief(check_pair(view, {}, {"n1": 0, "n2": skew_ms, "n3": 0})) == expected
+
+
+async def test_only_two_members_are_at_risk_while_all_work(backend: Backend) -> None:
+    found = [brief(check_cluster(await backend.service.cluster.status(), {}, {"n1": 0}))]
+    for name in ("n2", "n3", "n4"):
+        backend.add_peer(name)
+        found.append(brief(check_cluster(await backend.service.cluster.status(), {}, {"n1": 0})))
+    assert found == ["", "warning quorum_at_risk", "", ""]
 
 
 async def test_local_faults(backend: Backend) -> None:
@@ -145,7 +158,7 @@ async def test_member_does_not_blame_the_others_for_its_own_fault(backend: Backe
     view = await backend.service.cluster.status()
     lagging = Report(findings=[(code, "warning", "n2", "", None) for code in ("no_quorum", "member_lagging")])
     lagging.findings.append(("api_unreachable", "warning", "n1", "", None))
-    assert brief(check_cluster(view, {"n2": lagging}, {"n1": 0})) == "warning member_lagging n2"
+    assert brief(check_pair(view, {"n2": lagging}, {"n1": 0})) == "warning member_lagging n2"
     full = msgspec.structs.replace(view.nodes[0], disk_low=True)
     cut_off = msgspec.structs.replace(view.nodes[1], live=None, reachable=False)
     assert brief(check_cluster(replace(view, nodes=[full, cut_off]), {}, {"n1": 0})) == "error disk_full n1"
@@ -158,7 +171,7 @@ async def test_lossy_link_is_measured_and_its_member_is_not_down(api: TestClient
     backend.add_peer()
     backend.log.status_changes |= {"links": {"n2": LinkQuality(loss=0.2)}, "disk_free_bytes": 2**40}
     backend.not_ready = "this node has no valid session"
-    cause, consequence = (await send(api, "GET", PATH))["findings"]
+    cause, consequence, _at_risk = (await send(api, "GET", PATH))["findings"]
     assert (cause["code"], cause["severity"], cause["caused_by"]) == ("link_lossy", "error", None)
     assert (consequence["caused_by"], consequence["remedy"]) == (
         {"code": "link_lossy", "node": None, "team": None},
@@ -167,17 +180,17 @@ async def test_lossy_link_is_measured_and_its_member_is_not_down(api: TestClient
     assert 'horae_finding{cause="link_lossy",code="node_not_ready"' in await (await api.get("/metrics")).text()
     view = await backend.service.cluster.status()
     view = replace(view, nodes=[view.nodes[0], msgspec.structs.replace(view.nodes[1], live=False)])
-    assert brief(check_cluster(view, {"n2": Report(losses={"n1": 0.2})}, {"n1": 0})) == "warning link_lossy"
+    assert brief(check_pair(view, {"n2": Report(losses={"n1": 0.2})}, {"n1": 0})) == "warning link_lossy"
 
 
 async def test_both_ends_of_a_broken_link_give_one_root_cause(backend: Backend) -> None:
     backend.add_peer()
     ends = {"n1": "n2", "n2": "n1"}
     reports = {node: Report(findings=[("peer_unreachable", "warning", peer, "", "")]) for node, peer in ends.items()}
-    found = by_cause(check_cluster(await backend.service.cluster.status(), reports, {"n1": 0}))
+    found = by_cause(check_pair(await backend.service.cluster.status(), reports, {"n1": 0}))
     assert [one.caused_by for one in found] == [None, found[0].key]
     reports = {node: Report(findings=[("api_unreachable", "warning", "n2", f"{node}.", "")]) for node in ("n1", "n3")}
-    [one] = check_cluster(await backend.service.cluster.status(), reports, {"n1": 0})
+    [one] = check_pair(await backend.service.cluster.status(), reports, {"n1": 0})
     assert one.message == "n1. n3."
 
 
