@@ -54,6 +54,7 @@ def _reported(view: ClusterView, reports: Mapping[str, Report], lossy: Collectio
     voters = [node for node in view.nodes if node.role in VOTERS]
     has_majority = view.quorum or 2 * sum(bool(node.reachable) for node in voters) > len(voters)
     full = {node.node for node in view.nodes if node.disk_low}
+    members = {node.node for node in voters}
     for reporter, report in reports.items():
         is_lagging = any(code == "member_lagging" for code, *_ in report.findings)
         untrue: set[str] = set()
@@ -63,7 +64,8 @@ def _reported(view: ClusterView, reports: Mapping[str, Report], lossy: Collectio
         if reporter in full or reporter in lossy:
             untrue |= {"peer_unreachable", "api_unreachable"}
         for code, severity, node, message, remedy in report.findings:
-            if code not in untrue:
+            # A link outlasts the removal of its member for a moment, and so does a report about it.
+            if code not in untrue and (code != "peer_unreachable" or node in members):
                 cause = other_end(reports, reporter, node) if code == "peer_unreachable" else None
                 yield Finding(code=code, severity=severity, node=node, message=message, remedy=remedy, caused_by=cause)
 

@@ -94,6 +94,11 @@ async def test_only_two_members_are_at_risk_while_all_work(backend: Backend) -> 
     assert found == ["", "warning quorum_at_risk", "", ""]
 
 
+async def test_removed_member_need_not_be_reachable(backend: Backend) -> None:
+    backend.log.status_changes |= {"peer_errors": {"n3": "Connection refused"}, "disk_free_bytes": 2**40}
+    assert brief((await backend.service.diagnosis.get()).findings) == ""
+
+
 async def test_local_faults(backend: Backend) -> None:
     backend.log.status_changes["disk_free_bytes"] = 2**40
 
@@ -141,6 +146,7 @@ async def test_application_without_workers_is_shown_only_to_its_team(api: TestCl
     target = {"type": "task", "application": "shop", "task": "mail"}
     backend.fire(await backend.create_job(team="red", target=target), is_last=True)
     backend.clock.now_ms += 11_000
+    backend.add_peer()
     backend.log.status_changes["peer_errors"] = {"n2": "/etc/horae/ca.pem"}
     async with serve(backend, access=Access(requires_tokens=True)) as secured:
         for team, sees_shop, sees_path in ((None, True, True), ("red", True, False), ("blue", False, False)):
