@@ -270,7 +270,7 @@ class Runtime(NodePart):
         status = self._log.status
         if status.node in status.low_disks:
             free_mib = (status.disk_free_bytes or 0) / MIB
-            return f"the disk of this node is nearly full ({free_mib:.0f} MiB free)"
+            return f"this node has too little disk space ({free_mib:.0f} MiB free)"
         if status.waiting_reason:
             return status.waiting_reason + _connection_errors(status)
         if not self.probe.is_current:

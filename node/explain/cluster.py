@@ -124,7 +124,7 @@ def _node(node: NodeResponse) -> Iterator[Finding]:
         remedy = f"Run `horae cluster drain {name} --undo` after the maintenance."
         yield warning("node_draining", f"Node {name} is draining.", remedy, name)
     if node.disk_low:
-        yield error("disk_full", f"The disk of {name} is nearly full, so the node rejects writes.", SPACE_REMEDY, name)
+        yield error("disk_full", f"Node {name} has too little disk space, so it rejects writes.", SPACE_REMEDY, name)
     if seconds := node.slow_commit_s:
         report = error if seconds >= STUCK_COMMIT_S else warning
         message = f"The disk of {name} is slow: a commit waits {seconds:.2f} s for its two syncs."

@@ -238,6 +238,6 @@ def _translated(error: log_errors.LogError, slow_disks: str) -> HoraeError:
         case log_errors.LogOverloaded():
             return Overloaded()
         case log_errors.DiskFull():
-            return DiskFull(f"Nothing was changed: {error}. Delete jobs, free disk space or raise --db-max-mib.")
+            return DiskFull(f"Nothing was changed: {error}. Delete jobs, or run `horae doctor` for other remedies.")
         case _:
             return Unavailable()

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, get_args
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -19,11 +20,12 @@ from node.interface.explanations import ClusterCode, Finding
 from node.interface.responses import NodeKeysResponse
 from node.session.heartbeats import Report
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
+from raftlog.base.errors import DiskFull
 from raftlog.base.interface import LinkQuality
 from statemachine.model.records import Alarm, BackupStatus, DiskUsage
 from statemachine.model.timekeeping import ClockJump
 from statemachine.model.workers import WorkerTotals
-from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.backend import JOB, Backend
 from tests.support.httpapi.fixtures import send, serve
 from tests.support.paths import ROOT
 
@@ -97,6 +99,17 @@ async def test_only_two_members_are_at_risk_while_all_work(backend: Backend) -> 
 async def test_removed_member_need_not_be_reachable(backend: Backend) -> None:
     backend.log.status_changes |= {"peer_errors": {"n3": "Connection refused"}, "disk_free_bytes": 2**40}
     assert brief((await backend.service.diagnosis.get()).findings) == ""
+
+
+async def test_full_disk_is_not_blamed_on_the_database_limit(
+    api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend.log.status_changes |= {"low_disks": ("n1",), "disk_free_bytes": 0}
+    monkeypatch.setattr(backend.log, "propose", AsyncMock(side_effect=DiskFull("low disk space on n1")))
+    rejected = await api.post("/v1/jobs", json=JOB)
+    texts = await rejected.text() + await (await api.get(PATH)).text()
+    assert rejected.status == 507 and "disk_full" in texts
+    assert "--db-max-mib" not in texts and "nearly" not in texts
 
 
 async def test_local_faults(backend: Backend) -> None:

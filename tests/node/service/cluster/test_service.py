@@ -127,7 +127,7 @@ async def test_node_with_low_disk_is_not_ready(live: LiveNode) -> None:
     await live.wait_for_session()
     assert live.service.cluster.ready() is None
     live.log.disk_low = True
-    assert "5120 MiB" in (live.service.cluster.ready() or "")
+    assert "too little disk space (5120 MiB" in (live.service.cluster.ready() or "")
 
 
 async def test_alarm_is_cleared_only_after_the_rebuild(idle: LiveNode) -> None:
