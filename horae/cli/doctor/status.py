@@ -93,7 +93,8 @@ def _missed(view: Json, period: str) -> str:
     if not (count := view["total"].get("missed_ticks")):
         return ""
     text = f"{plural(count, 'tick was', 'ticks were')} missed and skipped in the last {period}."
-    return f"{click.style(text, fg='yellow')}\nDetails: horae run list --state skipped"
+    note = "The summary counts skipped runs, and one run can stand for many ticks."
+    return f"{click.style(text, fg='yellow')}\n{note}\nDetails: horae run list --state skipped"
 
 
 def _all_clear(view: Json) -> str:

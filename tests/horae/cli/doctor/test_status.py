@@ -83,7 +83,8 @@ def test_missed_ticks_are_reported_after_their_job_has_recovered(horae: Horae, s
     backend.set_time(backend.clock.now_ms + 1000)
     view = json.loads(horae("status").stdout)
     assert (view["jobs"]["healthy"], view["total"]["missed_ticks"]) == (1, 104)
-    assert horae("status", "-o", "table").stdout.startswith("104 ticks were missed")
+    text = horae("status", "-o", "table").stdout
+    assert text.startswith("104 ticks were missed") and "many ticks" in text
 
 
 def test_overdue_ticks_are_not_all_clear(horae: Horae, server: Server) -> None:
