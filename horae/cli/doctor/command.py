@@ -52,7 +52,7 @@ def doctor(server: str, output: str | None, jobs_max: int | None) -> None:
     """Check the cluster's health and suggest remedies.
 
     Every --server address is asked for its findings, so that both sides of a partition are heard. The command changes
-    nothing and works without a quorum.
+    nothing and works without a quorum. For jobs that fail, see `horae status`.
 
     \b
     Exit codes:
