@@ -41,7 +41,7 @@ RUN_ID_PREFIX = re.compile(r"[0-9a-f]{12}-")
 LOG_STORE_UNAVAILABLE = "urn:horae:error:log-store-unavailable"
 NO_SUCH_PATH = "urn:horae:error:no-such-path"
 TARGET_NOT_GRANTED = "urn:horae:error:target-not-granted"
-TOKEN_HINT = "Ask an admin to run `horae token create`, or run `horae token bootstrap` with the cluster secret file."
+TOKEN_HINT = "Ask an admin to run `horae token create`, or run `horae token bootstrap` on a member."
 _FOR_A_JOB = {
     "logs": "horae job logs JOB",
     "show": "horae job show JOB",
