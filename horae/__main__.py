@@ -10,14 +10,19 @@ import os
 import sys
 
 _ROOT = os.path.dirname(os.path.dirname(__file__))
+_GC_THRESHOLD = 50_000
+"""A command on many jobs keeps what it allocates, so frequent collections find nothing."""
 
 
 def main(prog_name: str | None = None) -> None:
     """Set up the module search path and run the command. Raises SystemExit."""
     _exclude_working_directory()
     _prefer_own_sdk()
+    import gc
+
     from horae.cli.main import main as command
 
+    gc.set_threshold(_GC_THRESHOLD)
     command(prog_name=prog_name)
 
 

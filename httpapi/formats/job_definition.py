@@ -58,13 +58,15 @@ def job_definition(record: Job) -> Json:
 
 
 def differences(path: str, old: Any, new: Any) -> Iterator[Change]:
-    if isinstance(old, dict) and isinstance(new, dict) and (old or new):
+    if is_same(old, new):
+        return
+    if isinstance(old, dict) and isinstance(new, dict):
         for name in [*old, *(name for name in new if name not in old)]:
             below = f"{path}.{name}" if path else str(name)
             yield from differences(below, old.get(name, MISSING), new.get(name, MISSING))
     elif old is MISSING and isinstance(new, dict) and new:
         yield from differences(path, {}, new)
-    elif not is_same(old, new):
+    else:
         yield Change(path=path, old=old, new=new)
 
 

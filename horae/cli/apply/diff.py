@@ -69,15 +69,12 @@ class DesiredJob:
     renamed_from: str | None
     masked: tuple[str, ...]
     """The paths of the fields that hold placeholders, for which the server keeps the stored values."""
+    new_secrets: tuple[Credential, ...]
+    """The credentials that the manifest gives as literal text. `definition` has their placeholders."""
 
     @property
     def key(self) -> tuple[str, str]:
         return self.definition["team"], self.definition["name"]
-
-    @property
-    def new_secrets(self) -> list[Credential]:
-        """Return the credentials that the manifest gives as literal text. `definition` has their placeholders."""
-        return [one for one in credentials_of(self.request) if not one.is_placeholder]
 
     @property
     def has_secret(self) -> bool:
@@ -121,15 +118,15 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
         state = "paused" if body.get("paused_at") else None
     if team is not None:
         request.setdefault("team", team)
-    masked = [one for one in credentials_of(request) if one.is_placeholder]
+    credentials = credentials_of(request)
+    masked = [one for one in credentials if one.is_placeholder]
     errors = _manifest_errors(state, pause_reason=reason, paused_until=until, renamed_from=renamed_from)
     if request.get("run_in") is not None and not now_ms:
         message = "would move the job at every apply; set run_at, or use `horae job create --run-in`"
         errors.append(FieldError(path="run_in", message=message))
     try:
-        job = admit(
-            build(JobRequest, without_masks(request)), job_id=PLACEHOLDER_ID, now_ms=now_ms, allow_link_local=True
-        )
+        checked = build(JobRequest, without_masks(request) if masked else request)
+        job = admit(checked, job_id=PLACEHOLDER_ID, now_ms=now_ms, allow_link_local=True)
     except Invalid as rejected:
         raise Invalid(errors=[*rejected.errors, *errors]) from None
     if errors:
@@ -146,6 +143,7 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
         paused_until=until,
         renamed_from=renamed_from,
         masked=tuple(one.path for one in masked),
+        new_secrets=tuple(one for one in credentials if not one.is_placeholder),
     )
 
 

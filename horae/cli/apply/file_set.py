@@ -11,7 +11,7 @@ import socket
 import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any
 
@@ -42,6 +42,8 @@ class FileSet:
         paths = [Path(os.path.abspath(file)) for file in files if not is_pipe(file)]  # noqa: PTH100
         folders = [path if path.is_dir() else path.parent for path in paths]
         self._name, self._is_recursive = name, is_recursive
+        # Many jobs share a file, and each of these asks the file system.
+        self._locate, self._is_near = cache(self._find), cache(self._is_in_folder_of_argument)
         self._places = [
             _Place(path, *((PREFIX + name, Path(os.path.commonpath(folders))) if name else _identify(folder)))
             for path, folder in zip(paths, folders, strict=True)
@@ -57,7 +59,7 @@ class FileSet:
         set_name, path = self._locate(file)
         return {"name": set_name, "keys": [path, f"{team}/{name}"], "digests": {}}
 
-    def _locate(self, file: str) -> tuple[str, str]:
+    def _find(self, file: str) -> tuple[str, str]:
         """Return the source name of a file, and its path in that set."""
         path = Path(file_path(file) or STANDARD_INPUT)
         for place in self._places:
@@ -96,9 +98,12 @@ class FileSet:
 
     def includes(self, record: Record, file: str) -> bool:
         """Return whether `file` is in the set of a job's record. A copy elsewhere on this host is not."""
+        name = record["name"]
+        return name == self._locate(file)[0] and (name != _host_source() or self._is_near(record["keys"][0]))
+
+    def _is_in_folder_of_argument(self, key: str) -> bool:
         folders = [place.path if place.path.is_dir() else place.path.parent for place in self._places]
-        is_near = any(Path("/", record["keys"][0]).is_relative_to(folder) for folder in folders)
-        return record["name"] == self._locate(file)[0] and (is_near or record["name"] != _host_source())
+        return any(Path("/", key).is_relative_to(folder) for folder in folders)
 
     def is_part_of(self, record: Record, file: str) -> bool:
         """Return whether a job's record shows that `file` is in a subfolder of a set that was named before."""
