@@ -46,6 +46,8 @@ _IN_TEXT = tuple(
     )
 )
 """The last group that matches is the credential."""
+_CLUE = re.compile(r"""[@=\s"']|hooks|telegram""")
+"""Text that every match of _IN_TEXT has. Most URLs, arguments and variables have none."""
 _ASCII_LOWER = str.maketrans(string.ascii_uppercase, string.ascii_lowercase)
 """Unlike `str.lower`, it never changes the length of a text."""
 _LABEL = r"(?<![\w-])(?:(?i:bearer|basic|token|bot|oauth|ssws|[a-z-]{0,16}key) |[\w-]++[=:])"
@@ -99,6 +101,8 @@ def credential_spans(value: str, name: str = "") -> list[Span]:
         shift = len("-u ")
         return [(start - shift, end - shift) for start, end in credential_spans(f"-u {value} ")]
     lowered = value.translate(_ASCII_LOWER)
+    if not _CLUE.search(lowered):
+        return []
     found = sorted(match.span(match.lastindex or 0) for pattern in _IN_TEXT for match in pattern.finditer(lowered))
     spans: list[Span] = []
     for start, end in (span for span in found if _is_literal_in_text(value[slice(*span)])):
@@ -119,9 +123,11 @@ def _is_literal_in_text(value: str) -> bool:
 
 def without_credentials(value: str, mask: str, name: str = "") -> str:
     """Return a text with `mask` in the place of each credential."""
+    if not (spans := credential_spans(value, name)):
+        return value
     parts: list[str] = []
     position = 0
-    for start, end in credential_spans(value, name):
+    for start, end in spans:
         parts += value[position:start], mask
         position = end
     return "".join(parts) + value[position:]
