@@ -1,7 +1,5 @@
 #!/usr/bin/env bash
-# Demonstrates job policies on a temporary local node: pause, overlap, misfires, retries, redrive, deadlines,
-# cancellation, backfills, calendars, quotas, schedule limits, jitter, priorities, notifications and retention.
-# Takes about two minutes and cleans up after itself. Exits with an error at the first unexpected result.
+# Demonstrates job policies on a temporary local node, in about two minutes. Fails at the first unexpected result.
 #
 #   make install && PATH="$PWD/.venv/bin:$PATH" docs/concepts/policies.sh
 set -euo pipefail
@@ -15,7 +13,7 @@ trap 'kill $(jobs -p) 2>/dev/null; wait $node 2>/dev/null || true; rm -rf "$home
 
 say() { printf '\n--- %s\n' "$*"; }
 
-# within SECONDS PATTERN COMMAND...: repeat the command until its output matches PATTERN, and print the matching line.
+# within SECONDS PATTERN COMMAND...: repeat COMMAND until a line matches, and print it.
 within() {
     local limit=$((SECONDS + $1)) pattern=$2
     shift 2
@@ -40,7 +38,7 @@ print("{name}: {stats[runs][succeeded]} ran, {stats[ticks_skipped]} skipped".for
 
 within 20 ready curl -s "$HORAE_URL/readyz"
 
-say "retention: this job keeps one of its three runs (checked at the end, because finished runs stay for a minute)"
+say "retention: this job keeps one of its three runs (checked last: finished runs stay a minute)"
 horae job create --name short-history --schedule '@every 1s' --noop --max-runs 3 --keep-runs 1 -o json >/dev/null
 within 15 '^3 succeeded' count short-history succeeded
 
@@ -80,7 +78,7 @@ within 10 '^2 queued' count careful queued
 within 10 '^2 running' count careful running
 horae job delete careful
 
-say "retries: a run with no retries left is dead, and can be listed and redriven"
+say "retries: a run without retries left is dead, and can be redriven"
 horae job create --name broken --schedule '@every 1d' --command 'sh -c "exit 3"' --max-retries 0 -o json >/dev/null
 horae job run broken -o json >/dev/null
 within 10 dead runs broken
@@ -114,7 +112,7 @@ within 15 'skip: 0 ran, 3 skipped' ticks skip
 within 15 'run_once: 1 ran, 2 skipped' ticks run_once
 within 15 'catch_up: 3 ran, 0 skipped' ticks catch_up
 
-say "calendars: a tick on an excluded day is recorded as skipped"
+say "calendars: an excluded day's ticks are skipped"
 horae calendar set holidays --day "$(instant $first | cut -c-10)/$(instant $((first + 86400)) | cut -c-10)" --tz UTC -o json >/dev/null
 horae job create --name idle --schedule '@every 1s' --noop --exclude-calendar holidays -o json >/dev/null
 within 15 'skipped.*calendar' runs idle
@@ -146,7 +144,7 @@ horae job run invoice --team billing -o json >/dev/null
 within 10 'queued.*wait' runs invoice
 within 10 running runs invoice
 
-say "priorities: the higher-priority run gets the team's only slot, although it was queued later"
+say "priorities: a later run with higher priority gets the only slot"
 horae job create --name urgent --team billing --schedule '@every 1d' --command 'sleep 30' --priority high -o json >/dev/null
 horae job run urgent --team billing -o json >/dev/null
 cancel_running invoice
@@ -172,7 +170,7 @@ horae job create --name watched --schedule '@every 1d' --command false --max-ret
 horae job run watched -o json >/dev/null
 within 15 run.dead cat "$home/received"
 
-say "retention: the first job has one run left, and its statistics still count all three"
+say "retention: one run is left, but the statistics count three"
 until [ $SECONDS -ge 120 ]; do sleep 1; done
 within 80 '^1 succeeded' count short-history succeeded
 within 5 '3 ran' ticks short-history

@@ -1,6 +1,6 @@
 """Conversion of records to JSON response bodies."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import Any
 
@@ -199,10 +199,11 @@ def effects(result: JobChanged | JobCreated | JobDeleted) -> Json:
     return {"effective": result.effective} | {name: one for name in EFFECTS if (one := getattr(result, name, None))}
 
 
-def warnings(job: Job | JobRequest) -> Json:
+def warnings(job: Job | JobRequest, result: JobCreated | JobChanged) -> Json:
     """Return the warnings about a job that was saved, if there are any."""
     schedule = job.schedule if isinstance(job, JobRequest) else job.expressions
-    return {"warnings": found} if (found := job_warnings(job.args, schedule, parts_of(job))) else {}
+    found = [*job_warnings(job.args, schedule, parts_of(job)), *result.warnings]
+    return {"warnings": found} if found else {}
 
 
 def run_cancelled(cancelled: RunCancelled, job_name: str | None) -> Json:
@@ -256,6 +257,10 @@ def backfill(view: BackfillView) -> Json:
 
 def calendar(record: Calendar) -> Json:
     return _fill(responses.CalendarResponse, record, days=days_of(record))
+
+
+def calendar_saved(record: Calendar, found: Sequence[str]) -> Json:
+    return calendar(record) | ({"warnings": list(found)} if found else {})
 
 
 def team(view: TeamView) -> Json:

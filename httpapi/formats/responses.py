@@ -123,6 +123,7 @@ class ChangeResultResponse(ResponseBody, frozen=True, kw_only=True):
     effective: Annotated[bool | UnsetType, doc("False if a run of an earlier version may still start.")] = UNSET
     dropped_runs: Annotated[int | UnsetType, _DROPPED] = UNSET
     already_started: Annotated[bool | UnsetType, _STARTED] = UNSET
+    warnings: Annotated[list[str] | UnsetType, doc("Warnings about the calendars of a saved job.")] = UNSET
 
 
 class ChangesValidatedResponse(ResponseBody, frozen=True, kw_only=True):
@@ -544,6 +545,9 @@ class CalendarResponse(ResponseBody, frozen=True, kw_only=True):
     days: Annotated[list[str], doc("Dates and inclusive date ranges, in order.")]
     version: Version
     updated_at: UpdatedAt
+    warnings: Annotated[
+        list[str] | UnsetType, doc("After a write: sentences about the calendar and its jobs, if there are any.")
+    ] = UNSET
 
 
 class CalendarPageResponse(PageResponse[CalendarResponse], frozen=True, kw_only=True):

@@ -254,8 +254,8 @@ def _warnings(line: Line, outcome: JobCreated | HoraeError) -> Json:
     if isinstance(line, HoraeError) or isinstance(outcome, HoraeError):
         return {}
     if isinstance(line, JobPut):
-        return render.warnings(line.request)
-    return {} if isinstance(line.command, Invalid) else render.warnings(line.command.job)
+        return render.warnings(line.request, outcome)
+    return {} if isinstance(line.command, Invalid) else render.warnings(line.command.job, outcome)
 
 
 def _result(number: int, outcome: JobCreated | HoraeError) -> Json:

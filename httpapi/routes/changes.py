@@ -262,7 +262,8 @@ def _result(outcome: Outcome) -> Json:
         return {"problem": problem(outcome, write=True)}
     if isinstance(outcome, JobCreated):
         effects = render.effects(outcome) | {"effective": outcome.effective is not False}
-        return {"job_id": outcome.job_id, "version": outcome.version, **effects}
+        warnings = {"warnings": outcome.warnings} if outcome.warnings else {}
+        return {"job_id": outcome.job_id, "version": outcome.version, **effects, **warnings}
     return outcome
 
 

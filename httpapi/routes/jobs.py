@@ -200,7 +200,7 @@ async def create(api: Scheduler, request: web.Request, key: IdempotencyKey) -> w
     body = job_request(await read_json(request))
     created = await api.jobs.create(body, idempotency_key=merge_idempotency_keys(key, body.idempotency_key))
     headers = {"Location": public_path(request, f"/v1/jobs/{created.job_id}")} | etag(created.version)
-    result = render.job_created(created) | render.warnings(body)
+    result = render.job_created(created) | render.warnings(body, created)
     return json_response(result, status=201 if created.created else 200, headers=headers)
 
 
@@ -647,7 +647,7 @@ async def release(api: Scheduler, job_id: str) -> web.Response:
 def _changed(changed: JobChanged, *, is_saved: bool = False) -> web.Response:
     body = render.job(changed.view) | render.effects(changed)
     if is_saved:
-        body |= render.warnings(changed.view.job)
+        body |= render.warnings(changed.view.job, changed)
     return json_response(body, status=201 if changed.created else 200, headers=etag(changed.view.job.version))
 
 

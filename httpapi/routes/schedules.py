@@ -181,10 +181,12 @@ async def show(api: Scheduler, calendar: str, consistency: ReadConsistency) -> w
 async def put(api: Scheduler, calendar: str, body: CalendarRequest, version: IfMatch) -> web.Response:
     """Create or replace a calendar.
 
-    With `If-Match: "0"`, the request succeeds only if the calendar does not exist yet.
+    With `If-Match: "0"`, the request succeeds only if the calendar does not exist yet. Each job that uses the
+    calendar with `move_ticks` gets a new version.
     """
     saved = await api.calendars.put(calendar, body, expected_version=version)
-    return json_response(render.calendar(saved), headers=etag(saved.version))
+    warnings = await api.calendars.update_jobs(saved)
+    return json_response(render.calendar_saved(saved, warnings), headers=etag(saved.version))
 
 
 @calendar_route(

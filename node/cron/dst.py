@@ -1,4 +1,4 @@
-"""Effects of clock changes on a schedule, for previews."""
+"""Effects of clock changes on a schedule, for previews and moved ticks."""
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
@@ -36,6 +36,20 @@ def find_clock_changes(ticks: UnionTicks, from_ms: int, until_ms: int) -> list[C
         if len(found) >= CHANGES_MAX:
             break
     return found[:CHANGES_MAX]
+
+
+def scheduled_wall_s(ticks: UnionTicks, tick_s: int) -> int:
+    """Return the local time for which a tick was scheduled. For a tick that a gap has delayed, it is in that gap."""
+    segment = ticks.zone.segment_at(tick_s)
+    wall_s = tick_s + segment.offset_s
+    if tick_s != segment.start_s or segment.offset_s <= segment.before_s:
+        return wall_s
+    gap_s = tick_s + segment.before_s
+    crons = [cron for cron in ticks.crons if cron.runs_after_gap]
+    skipped = [minute * 60 for cron in crons for minute in _scheduled_minutes(cron, gap_s // 60, wall_s // 60)]
+    if ticks.days is not None and ticks.days.runs_after_gap:
+        skipped.append(ticks.days.wall_from(gap_s))
+    return min([wall_s, *skipped])
 
 
 def _effect(member: CronTicks | DayTicks, segment: Segment) -> ClockChange | None:

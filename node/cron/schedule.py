@@ -11,7 +11,7 @@ from typing import get_args
 from msgspec import Struct
 
 from node.cron.describe import describe_once, describe_schedule
-from node.cron.dst import ClockChange, find_clock_changes
+from node.cron.dst import ClockChange, find_clock_changes, scheduled_wall_s
 from node.cron.hashing import hash_resolver, stable_jitter_ms
 from node.cron.intervals import DayTicks, EveryTicks
 from node.cron.pattern import CanonicalCron, canonical, pattern_of
@@ -135,6 +135,11 @@ class Schedule:
         ticks = (self.last_between(at_ms - RULE_SHIFT_MAX_MS - 1, at_ms), later_ms)
         near = [tick_ms for tick_ms in ticks if tick_ms is not None and tick_ms <= at_ms + RULE_SHIFT_MAX_MS]
         return min(near, key=lambda tick_ms: abs(tick_ms - at_ms), default=at_ms)
+
+    def local_time_s(self, tick_ms: int) -> int:
+        """Return the local time for which a recurring tick was scheduled, in seconds since 1970-01-01T00:00."""
+        assert isinstance(self._ticks, UnionTicks)
+        return scheduled_wall_s(self._ticks, tick_ms // 1000)
 
     @property
     def has_local_days(self) -> bool:

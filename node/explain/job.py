@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from itertools import islice
 
 from node.base.clock import instant
+from node.explain.calendars import calendar_warnings
 from node.explain.evidence import LATE_MS, Evidence, duration, ranked, worst
 from node.explain.failures import missing_requirements, unreachable_nodes
 from node.explain.interruptions import current_interruptions
@@ -87,6 +88,7 @@ def explain_job(
     health = evidence.view.job_health(evidence.job)
     severity = worst(findings, _SEVERITY_OF_HEALTH.get(health, "ok"))
     findings += unreachable_nodes(evidence)  # It does not affect the severity: the job still runs.
+    findings += (of_calendars := calendar_warnings(evidence))
     problems = (pair for pair in explained.values() if pair[1].severity in ("warning", "error"))
     run, found = next(problems, (None, None))
     if stopped:
@@ -104,6 +106,8 @@ def explain_job(
         headline = "The job's next tick is wrong."
     elif severity in ("warning", "error"):
         headline = "The job cannot run." if unmet else "The job is behind its schedule."
+    elif of_calendars and skipped is None:
+        headline, severity = "The job runs, but its calendars need attention.", "warning"
     elif skipped is not None:
         found = explain_run(evidence, skipped)
         findings += found.findings  # They do not affect the severity either: the job has recovered.

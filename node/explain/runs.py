@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from node.base.clock import instant
+from node.explain.calendars import calendar_finding
 from node.explain.evidence import LATE_MS, Evidence, duration, place_of, ranked, sentence, worst
 from node.explain.failures import attempt_finding, why_dead
 from node.explain.interruptions import current_interruptions, interruptions_between
@@ -193,19 +194,6 @@ def _why_skipped(evidence: Evidence, run: Run, tick_ms: int) -> list[Finding]:
 
 
 _PAUSE_UNKNOWN = "The job or the cluster was paused. The details of that pause are not stored."
-
-
-def calendar_finding(evidence: Evidence, tick_ms: int) -> Finding:
-    names = evidence.calendars_excluding(tick_ms)
-    if not names:
-        return Finding(code="calendar", severity="info", message="A calendar excluded that day, but no longer does.")
-    return Finding(
-        code="calendar",
-        severity="info",
-        message=f"Calendar {' and '.join(names)} excludes that day.",
-        remedy="Change the calendar with `horae calendar set`, or run the job once regardless.",
-        commands=[evidence.command("run")],
-    )
 
 
 def _misfire(evidence: Evidence, run: Run, detail: str) -> Finding:

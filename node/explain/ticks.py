@@ -5,9 +5,10 @@ from dataclasses import replace
 
 from node.base.clock import instant
 from node.base.wording import plural
+from node.explain.calendars import calendar_finding
 from node.explain.evidence import LATE_MS, Evidence, duration, ranked, worst
 from node.explain.interruptions import current_interruptions, interruptions_between
-from node.explain.runs import calendar_finding, deleted_finding, explain_run
+from node.explain.runs import deleted_finding, explain_run
 from node.explain.waits import jitter
 from node.interface.explanations import Explanation, Finding
 from node.policy.timeline import schedule_of

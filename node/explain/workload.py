@@ -9,6 +9,7 @@ from node.base.clock import rfc3339
 from node.base.wording import plural
 from node.interface.cluster import ClusterView
 from node.interface.explanations import Finding, error, warning
+from node.policy.calendar_warnings import calendar_ended
 from node.policy.pending_reasons import (
     DESTINATIONS_READ_MAX,
     describe_destination,
@@ -59,6 +60,8 @@ def check_workload(view: ReadView, cluster: ClusterView, team: str | None, now_m
     if team is None and (count := view.tick_index().wrong_next_ticks()):
         message = f"The next tick of {plural(count, 'job')} differs from the schedule."
         yield error("wrong_next_tick", message, EXPLAIN_REMEDY)
+    if team is None:
+        yield from _ended_calendars(view, now_ms)
     if cluster.pause is not None:  # Ticks and runs are meant to wait.
         return
     if count := healths["late"]:
@@ -68,6 +71,16 @@ def check_workload(view: ReadView, cluster: ClusterView, team: str | None, now_m
     if delay_ms > OVERDUE_AFTER_MS:
         message = f"Recent runs waited a median of {delay_ms / 1000:,.0f} s to start."
         yield warning("started_late", message, LATE_REMEDY, team=team)
+
+
+def _ended_calendars(view: ReadView, now_ms: int) -> Iterator[Finding]:
+    """Yield one finding for the calendars that have run out and that a job uses."""
+    in_use = (one for one in view.calendars() if any(view.job_index().by_calendar(one.name)))
+    ended = list(filter(None, (calendar_ended(one, now_ms) for one in in_use)))
+    if ended:
+        others = f" So {'has' if len(ended) == 2 else 'have'} {plural(len(ended) - 1, 'other')}." if ended[1:] else ""
+        remedy = f"{ended[0].remedy} `horae job list --calendar NAME` shows them."
+        yield warning("calendar_ended", ended[0].message + others, remedy)
 
 
 def check_outage(view: ReadView, found: Iterable[Finding], now_ms: int) -> Iterator[Finding]:

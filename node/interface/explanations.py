@@ -14,7 +14,7 @@ JobCode = Literal[
     "job_paused", "paused_on_failure", "cluster_paused", "quarantined", "job_deleted",
     # The schedule
     "no_tick", "before_creation", "not_started", "schedule_ended", "max_runs", "calendar", "dst", "jitter",
-    "wrong_next_tick",
+    "wrong_next_tick", "tick_moved", "tick_not_moved", "calendar_ended", "calendar_outdated",
     # Missed ticks
     "outage", "tick_overdue", "fired_late", "misfire", "start_deadline", "superseded", "history_expired", "no_record",
     "made_up",
@@ -43,7 +43,7 @@ ClusterCode = Literal[
     # Work
     "cluster_paused", "tick_overdue", "started_late", "jobs_late", "runs_unplaceable", "wrong_next_tick", "quarantined",
     "destination_unavailable", "target_unreachable", "no_task_worker", "task_workers_busy", "notification_failed",
-    "outage",
+    "outage", "calendar_ended",
     # The outside view of `horae doctor`
     "server_unavailable", "different_clusters", "no_matching_node",
 ]  # fmt: skip

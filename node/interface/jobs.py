@@ -203,6 +203,8 @@ class JobCreated(msgspec.Struct, frozen=True, kw_only=True):
     """These three are as in JobChanged. They are set only by `put_many`."""
     is_abandoned: bool = False
     """In a plan: the key returns to a time at which it has run, so this waiting job must be deleted."""
+    warnings: Sequence[str] = ()
+    """Sentences about the job's calendars."""
 
 
 class JobDeleted(NamedTuple):
@@ -225,6 +227,8 @@ class JobChanged:
     """The due runs and ticks that will not run because of the change."""
     already_started: bool = False
     """True if a one-off job got a new time too late to hold back its run at the old time."""
+    warnings: Sequence[str] = ()
+    """Sentences about the job's calendars."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

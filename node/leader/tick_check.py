@@ -5,6 +5,8 @@ fast *full pass*, and records its end in the state. Several cursors take turns, 
 not wait for all others.
 
 Ticks move to new zone rules only when all live members have them, so that two leaders never disagree.
+
+The check also finds the jobs that move ticks and have missed a change of a calendar, and edits them.
 """
 
 import asyncio
@@ -21,6 +23,9 @@ from node.base.proposals import commit
 from node.base.tasks import until_next
 from node.base.ulid import encode_ulid
 from node.cron.schedule import RULE_SHIFT_MAX_MS, instant_text
+from node.interface.errors import HoraeError
+from node.policy.edits import calendar_edit
+from node.policy.move_edits import has_outdated_calendars
 from node.policy.next_tick import check_next_tick
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Role
@@ -79,6 +84,8 @@ class TickScan:
         self._again: deque[str] = deque()
         """Job ids and run ids whose correction was rejected or got no response."""
         self.is_in_pass = False
+        self.outdated: set[str] = set()
+        """The ids of jobs with an outdated copy of a calendar. The caller takes them."""
 
     def step(self, now_ms: int, view: ReadView, members: Sequence[str]) -> Reschedule | None:
         """Check the next jobs. Return a command if any needs one, or if a full pass has ended."""
@@ -156,6 +163,8 @@ class TickScan:
                         check = partial(check_next_tick, rules_agree=rules_agree, misdated=misdated.get(job_id, ()))
                         items[job_id] = watchdog.call(job.team, job_id, check, view, job, now_ms)
                         found += items[job_id] is not None
+                        if job.moves is not None and has_outdated_calendars(view, job):
+                            self.outdated.add(job_id)
             except Exception as error:
                 contain("schedule", f"job {job_id}", error)
             if found == RESCHEDULE_ITEMS_MAX or self._monotonic() >= deadline_s:
@@ -219,11 +228,27 @@ class TickCheckLoop(NodePart):
         with self._reader.read_view() as view:
             command = scan.step(self._clock.wall_ms(), view, status.members)
         took_s = self._clock.monotonic() - started_s
+        while scan.outdated:
+            await self._update_calendars(scan.outdated.pop())
         if command is None:
             return max(PASS_SLEEP_S_MIN, PASS_SLEEP_RATIO * took_s) if scan.is_in_pass else STEP_EVERY_S
         codes = await self._commit(command)
         scan.on_result(command, codes)
         return PASS_SLEEP_S_MIN if scan.is_in_pass and codes is not None else STEP_EVERY_S
+
+    async def _update_calendars(self, job_id: str) -> None:
+        """Give a job the present days of its calendars. After a failure, the scan finds it again."""
+        try:
+            with self._reader.read_view() as view:
+                job = view.job(job_id)
+                if job is None or job.quarantine is not None or not has_outdated_calendars(view, job):
+                    return
+                command = calendar_edit(view, job, self._clock.wall_ms())
+            await commit(self._log, command, self._config.propose_timeout_s)
+        except (HoraeError, LogError) as error:
+            logger.warning("failed to update the calendars of job %s: %s", job_id, error)
+        except Exception as error:
+            contain("schedule", f"job {job_id}", error)
 
     async def _commit(self, command: Reschedule) -> Sequence[str] | None:
         try:

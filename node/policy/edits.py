@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from node.cron.schedule import InvalidSchedule, instant_text
 from node.interface.errors import Conflict, Invalid
+from node.policy.move_edits import with_calendars, with_open_moves
 from node.policy.timeline import earlier_spec, period_of, spec_of, timeline_of
 from statemachine.model.limits import (
     ARCHIVE_AFTER_MS,
@@ -17,16 +18,24 @@ from statemachine.model.limits import (
     EARLIER_SCHEDULES_MAX,
     TIME_MS_MAX,
 )
-from statemachine.model.records import FINAL_STATES, EarlierSchedule, Job, Run, RunState
+from statemachine.model.records import FINAL_STATES, EarlierSchedule, Job, Run, RunState, has_same_timeline
+from statemachine.protocol.commands import PutJob
 from statemachine.queries.read_view import ReadView
 
 RUNS_READ_MAX = 1_000
+FIRED_STAYS_MS = CLOCK_SKEW_MAX_MS + 5_000
+"""An edit of moved ticks leaves alone the fired ticks that are due this soon. The apply checks the first 15 s."""
 TOO_MANY_SCHEDULES = "too many earlier schedules still have due ticks; let them run, or pause and resume to drop them"
 
 
 def with_timeline(view: ReadView, job: Job, old: Job) -> Job:
     """Return the admitted `job`, which replaces `old`, with its timeline and cursor. Raise Invalid or Conflict."""
     edit_ms = _edit_ms(view, old, job.updated_ms)
+    if job.move_ticks or old.moves:
+        job = with_calendars(view, job, old.moves)
+        if not has_same_timeline(job, old):
+            edit_ms = max(edit_ms, _last_imminent_ms(view, old, job.updated_ms))
+            job = with_open_moves(view, job, old, edit_ms)
     stored_ms = _cursor_ms(view, old)
     cursor_ms = min(stored_ms, _first_undue_ms(view, old, edit_ms))
     earlier = [_relaxed(one, job) for one in _unfired_parts(old, cursor_ms, edit_ms)]
@@ -55,6 +64,20 @@ def _has_used_up_max_runs(view: ReadView, job: Job) -> bool:
     if not view.tick_index().is_used_up(job):
         return False
     return not any(map(_may_refund, islice(view.stored_runs_of_job(job.job_id), RUNS_READ_MAX)))
+
+
+def calendar_edit(view: ReadView, old: Job, now_ms: int) -> PutJob:
+    """Return the edit that gives a job that moves ticks the present days of its calendars. Raise as `with_timeline`."""
+    unpaused = replace(old, paused_ms=None, pause_reason=None, paused_by=None, paused_until_ms=None, interruptions=())
+    unsigned = replace(unpaused, updated_by=None, change=None, restored_version=None, stopped_ms=None)
+    job = replace(unsigned, version=old.version + 1, updated_ms=now_ms)
+    return PutJob(now_ms=now_ms, job=with_timeline(view, job, old), expected_version=old.version)
+
+
+def _last_imminent_ms(view: ReadView, old: Job, now_ms: int) -> int:
+    """Return the last fired tick whose run may start before an edit reaches its node, or else `now_ms`."""
+    fired_ms = view.recorded_ticks(old.job_id, now_ms)
+    return max((tick_ms for tick_ms in fired_ms if tick_ms <= now_ms + FIRED_STAYS_MS), default=now_ms)
 
 
 def _edit_ms(view: ReadView, old: Job, now_ms: int) -> int:

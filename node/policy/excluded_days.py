@@ -1,8 +1,8 @@
-"""Convert the days that calendars exclude into time ranges."""
+"""Convert the days that calendars and weekends exclude into time ranges."""
 
 import datetime
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Set
 from functools import lru_cache
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
@@ -18,12 +18,37 @@ FOREVER_MS = 253_402_300_800_000
 
 
 class _Rule(NamedTuple):
-    """The days of one calendar, and the half-open period in which they apply."""
+    """The days of one calendar or a weekend, and the half-open period in which they apply."""
 
     zone: ZoneInfo
     spans: Sequence[tuple[int, int]]
     from_ms: int = 0
     until_ms: int = FOREVER_MS
+    weekdays: Set[int] = frozenset()
+    """The days that are excluded every week. Monday is 0."""
+
+    def day_of(self, at_ms: int) -> int:
+        return datetime.datetime.fromtimestamp(at_ms / 1000, self.zone).toordinal()
+
+    def span_at(self, at_ms: int) -> tuple[int, int] | None:
+        """Return the first and last day of the span that contains an instant, if there is one."""
+        if not self.from_ms <= at_ms < self.until_ms:
+            return None
+        day = self.day_of(at_ms)
+        index = bisect_right(self.spans, (day, DAY_MAX)) - 1
+        if index >= 0 and day <= self.spans[index][1]:
+            return self.spans[index]
+        return (day, day) if self._is_weekly(day) else None
+
+    def spans_near(self, from_ms: int, to_ms: int) -> Iterator[tuple[int, int]]:
+        """Yield at least the spans that overlap a range."""
+        yield from self.spans
+        if self.weekdays:
+            days = range(self.day_of(max(from_ms, 0)), self.day_of(to_ms) + 1)
+            yield from ((day, day) for day in days if self._is_weekly(day))
+
+    def _is_weekly(self, day: int) -> bool:
+        return (day - 1) % 7 in self.weekdays  # Day 1 was a Monday.
 
     def range_ms(self, first_day: int, last_day: int) -> tuple[int, int]:
         """Return the half-open range that these days exclude."""
@@ -35,9 +60,14 @@ class _Rule(NamedTuple):
 class ExcludedDays:
     """The union of the days that some calendars exclude."""
 
-    def __init__(self, calendars: Sequence[Calendar], tz: str) -> None:
-        """Use the time zone `tz` for calendars that have none."""
+    def __init__(
+        self, calendars: Sequence[Calendar], tz: str, weekend: Set[int] = frozenset(), ticks_ms: Sequence[int] = ()
+    ) -> None:
+        """Use the zone `tz` for the weekend and for calendars that have none. `ticks_ms` are excluded on any day."""
         self._rules = [_Rule(zone_info(calendar.tz or tz), calendar.spans) for calendar in calendars]
+        if weekend:
+            self._rules.append(_Rule(zone_info(tz), (), weekdays=weekend))
+        self._rules += [_Rule(zone_info(tz), ((1, DAY_MAX),), tick_ms, tick_ms + 1) for tick_ms in ticks_ms]
 
     @classmethod
     def in_sequence(cls, parts: Iterable[tuple[ExcludedDays, int]]) -> ExcludedDays:
@@ -45,9 +75,15 @@ class ExcludedDays:
         joined = cls((), "UTC")
         from_ms = 0
         for part, until_ms in parts:
-            joined._rules += [rule._replace(from_ms=from_ms, until_ms=until_ms) for rule in part._rules]
+            joined._rules += [
+                rule._replace(from_ms=max(from_ms, rule.from_ms), until_ms=min(until_ms, rule.until_ms))
+                for rule in part._rules
+            ]
             from_ms = until_ms
         return joined
+
+    def excludes(self, at_ms: int) -> bool:
+        return any(rule.span_at(at_ms) for rule in self._rules)
 
     def excluded_from(self, at_ms: int) -> int | None:
         """Return the start of the excluded period that contains `at_ms`, or None if it is not excluded."""
@@ -59,7 +95,7 @@ class ExcludedDays:
 
     def spans(self, from_ms: int, to_ms: int) -> Iterator[tuple[int, int]]:
         """Yield the excluded parts of a range in order, as half-open (start, end) pairs."""
-        edges = sorted(rule.range_ms(*days) for rule in self._rules for days in rule.spans)
+        edges = sorted(rule.range_ms(*days) for rule in self._rules for days in rule.spans_near(from_ms, to_ms))
         at_ms = from_ms
         for start_ms, end_ms in edges:
             if at_ms < min(end_ms, to_ms) and start_ms < to_ms:
@@ -77,19 +113,18 @@ class ExcludedDays:
 
     def _span_edge(self, at_ms: int, first: bool) -> int | None:
         for rule in self._rules:
-            day = datetime.datetime.fromtimestamp(at_ms / 1000, rule.zone).toordinal()
-            index = bisect_right(rule.spans, (day, DAY_MAX)) - 1
-            is_listed = index >= 0 and day <= rule.spans[index][1]
-            if is_listed and rule.from_ms <= at_ms < rule.until_ms:
-                start_ms, end_ms = rule.range_ms(*rule.spans[index])
+            if days := rule.span_at(at_ms):
+                start_ms, end_ms = rule.range_ms(*days)
                 return start_ms if first else end_ms
         return None
 
 
 @lru_cache(maxsize=CACHED_MAX)
-def excluded_days(calendars: tuple[Calendar, ...], tz: str) -> ExcludedDays:
+def excluded_days(
+    calendars: tuple[Calendar, ...], tz: str, weekend: frozenset[int] = frozenset(), ticks_ms: tuple[int, ...] = ()
+) -> ExcludedDays:
     """Return a cached instance, shared by all jobs with the same calendars and time zone."""
-    return ExcludedDays(calendars, tz)
+    return ExcludedDays(calendars, tz, weekend, ticks_ms)
 
 
 def last_allowed(ticks: Schedule, excluded: ExcludedDays, after_ms: int, until_ms: int) -> int | None:

@@ -14,7 +14,7 @@ from node.cron.schedule import InvalidSchedule, Schedule
 from node.interface.responses import MissedTicksResponse
 from node.policy.excluded_days import ExcludedDays, next_allowed
 from node.policy.plans import excluded_days_of
-from node.policy.timeline import schedule_of
+from node.policy.timeline import schedule_of, without_edits
 from statemachine.model.limits import BACKFILLS_SCAN_MAX, MISSED_SPANS_MAX, TIME_MS_MAX
 from statemachine.model.records import Backfill, Job, MissedTicks, Run, RunKind, RunState, TickSpan
 from statemachine.queries.read_view import ReadView
@@ -88,7 +88,8 @@ def _backfilled_ticks(view: ReadView, job: Job, span: TickSpan) -> _Ticks | None
     if not job.expressions:
         return None
     try:
-        ticks = _Ticks(schedule_of(job), excluded_days_of(view, job))
+        timeless = without_edits(job)
+        ticks = _Ticks(schedule_of(timeless), excluded_days_of(view, timeless))
     except InvalidSchedule:
         return None
     is_in_schedule = all(ticks.schedule.next(tick_ms - 1) == tick_ms for tick_ms in span)

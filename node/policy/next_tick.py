@@ -278,7 +278,7 @@ def _written_schedule(job: Job) -> tuple[object, ...]:
     """Return the fields that place the job's ticks, in a form that new time zone rules do not change."""
     start = job.local_times.get("starts_at_ms", job.starts_at_ms)
     run_at = job.local_times.get("run_at_ms", job.run_at_ms)
-    return job.expressions, job.tz, job.dst_gap, job.dst_fold, job.interval_mode, start, run_at
+    return job.expressions, job.tz, job.dst_gap, job.dst_fold, job.interval_mode, start, run_at, job.moves
 
 
 def _changed_times(job: Job) -> JobTimes | None:

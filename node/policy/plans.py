@@ -5,8 +5,10 @@ from dataclasses import dataclass, replace
 
 from msgspec import structs
 
+from node.cron.schedule import ScheduleSpec
 from node.policy.excluded_days import FOREVER_MS, ExcludedDays, excluded_days, next_allowed
-from node.policy.timeline import Timeline, earlier_spec, has_jitter, timeline_of
+from node.policy.moved_ticks import MovingSpec
+from node.policy.timeline import Timeline, earlier_spec, has_jitter, spec_of, timeline_of
 from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
 from statemachine.queries.read_view import ReadView
@@ -41,18 +43,21 @@ def _excluded_ticks(view: ReadView, job: Job) -> ExcludedDays | None:
     if excluded is None or not job.earlier_schedules:
         return excluded
     earlier = [
-        (_days_of(view, one.exclude_calendars, earlier_spec(one).tz), one.until_ms + 1) for one in job.earlier_schedules
+        (_days_of(view, one.exclude_calendars, earlier_spec(one)), one.until_ms + 1) for one in job.earlier_schedules
     ]
     return ExcludedDays.in_sequence([*earlier, (excluded, FOREVER_MS)])
 
 
 def excluded_days_of(view: ReadView, job: Job) -> ExcludedDays | None:
-    """Return the days that the job's calendars currently exclude, or None if it has no calendars."""
-    return _days_of(view, job.exclude_calendars, job.tz) if job.exclude_calendars else None
+    """Return the days that the job currently excludes, or None if it has no calendars and no moves."""
+    return _days_of(view, job.exclude_calendars, spec_of(job)) if job.exclude_calendars or job.moves else None
 
 
-def _days_of(view: ReadView, names: Sequence[str], tz: str) -> ExcludedDays:
-    return excluded_days(tuple(filter(None, map(view.calendar, names))), tz)
+def _days_of(view: ReadView, names: Sequence[str], spec: ScheduleSpec) -> ExcludedDays:
+    if isinstance(spec, MovingSpec) and spec.direction is not None:
+        return spec.excluded_days()  # A tick must be skipped on exactly the days from which it moves.
+    early_ms = spec.moves.early_ms if isinstance(spec, MovingSpec) else ()
+    return excluded_days(tuple(filter(None, map(view.calendar, names))), spec.tz, ticks_ms=early_ms)
 
 
 def next_tick_to_run(view: ReadView, job: Job) -> int | None:
@@ -61,7 +66,7 @@ def next_tick_to_run(view: ReadView, job: Job) -> int | None:
         return None
     now_ms = view.clock_ms() or 0
     tick_ms = view.upcoming_ms(job, timeline_of(job).due_until_ms(now_ms) if has_jitter(job) else now_ms)
-    if tick_ms is None or not job.exclude_calendars:
+    if tick_ms is None or not (job.exclude_calendars or job.moves):
         return tick_ms
     return next_allowed(timeline_of(job).ticks, _excluded_ticks(view, job), tick_ms - 1)
 

@@ -9,7 +9,6 @@ from node.cron.schedule import (
     InvalidSchedule,
     Schedule,
     ScheduleSpec,
-    compile_schedule,
     parse_run_at,
     stable_jitter_ms,
 )
@@ -17,6 +16,8 @@ from node.cron.zones import LAST_S
 from node.interface.errors import Invalid
 from node.interface.jobs import Preview
 from node.policy.excluded_days import ExcludedDays
+from node.policy.moved_ticks import check_movable
+from node.policy.timeline import compile_ticks, with_moves_of
 from node.policy.validation import field_error
 from statemachine.model.records import Job
 
@@ -47,7 +48,7 @@ def preview(
     If `job` is given, its id determines H fields and jitter. Raises Invalid if the schedule cannot be compiled.
     """
     try:
-        schedule = compile_schedule(spec, UNKNOWN_JOB if job is None else job.job_id)
+        schedule = compile_ticks(spec, UNKNOWN_JOB) if job is None else _schedule_for(job, spec)
     except InvalidSchedule as error:
         raise Invalid(errors=[field_error(error)]) from error
     excluded_ms: list[int] = []
@@ -62,6 +63,15 @@ def preview(
         special=[change.description for change in schedule.clock_changes(from_ms, from_ms + CLOCK_CHANGE_HORIZON_MS)],
         jitter_ms=0 if job is None else stable_jitter_ms(job.job_id, job.jitter_s),
     )
+
+
+def _schedule_for(job: Job, spec: ScheduleSpec) -> Schedule:
+    """Compile the job's own schedule, or one that might replace it."""
+    if type(spec) is ScheduleSpec:
+        spec = with_moves_of(job, spec)
+    if job.move_ticks is not None:
+        check_movable(spec, job.job_id)
+    return compile_ticks(spec, job.job_id)
 
 
 def _partition(schedule: Schedule, excluded: ExcludedDays, at_ms: int, count: int) -> tuple[list[int], list[int]]:

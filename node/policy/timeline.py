@@ -9,10 +9,12 @@ from itertools import chain
 from typing import NamedTuple
 
 from msgspec import json
+from msgspec.structs import asdict, replace
 
 from node.cron.schedule import Schedule, ScheduleSpec, compile_schedule, stable_jitter_ms
+from node.policy.moved_ticks import MovingSpec, compile_moving
 from statemachine.model.limits import TIME_MS_MAX
-from statemachine.model.records import EarlierSchedule, Job
+from statemachine.model.records import EarlierSchedule, Job, TickMoves
 
 GAP_MIN_MS = 1_000
 """The ticks of a schedule are whole seconds, so a smaller offset never wraps."""
@@ -123,22 +125,36 @@ def _without_shared_tick(period: Period, earlier: Sequence[Period]) -> Period:
 
 def period_of(job_id: str, earlier: EarlierSchedule) -> Period:
     """Compile one of a job's earlier schedules."""
-    schedule = compile_schedule(earlier_spec(earlier), job_id)
+    schedule = compile_ticks(earlier_spec(earlier), job_id)
     return Period(schedule, stable_jitter_ms(job_id, earlier.jitter_s), earlier.after_ms, earlier.until_ms)
 
 
 def earlier_spec(earlier: EarlierSchedule) -> ScheduleSpec:
-    return json.decode(earlier.spec, type=ScheduleSpec)
+    spec = json.decode(earlier.spec, type=MovingSpec)
+    is_plain = spec.direction is None and spec.moves == TickMoves()
+    return json.decode(earlier.spec, type=ScheduleSpec) if is_plain else spec
+
+
+def compile_ticks(spec: ScheduleSpec, job_id: str) -> Schedule:
+    """Compile a schedule, with its moved ticks if it has any. Raise InvalidSchedule."""
+    return compile_moving(spec, job_id) if type(spec) is MovingSpec else compile_schedule(spec, job_id)
 
 
 def schedule_of(job: Job) -> Schedule:
     """Compile a job's current schedule, without regard to the time at which it was set."""
-    return compile_schedule(spec_of(job), job.job_id)
+    spec = spec_of(job)
+    return compile_moving(spec, job.job_id) if type(spec) is MovingSpec else compile_schedule(spec, job.job_id)
+
+
+def without_edits(job: Job) -> Job:
+    """Return the job as if it had always had its current definition. A backfill runs the ticks of that job."""
+    moves = None if job.moves is None else TickMoves(calendars=job.moves.calendars)
+    return replace(job, earlier_schedules=None, moves=moves)
 
 
 def spec_of(job: Job) -> ScheduleSpec:
     """Return the schedule fields of a stored job."""
-    return ScheduleSpec(
+    spec = ScheduleSpec(
         expressions=job.expressions,
         run_at_ms=job.run_at_ms,
         tz=job.tz,
@@ -148,6 +164,14 @@ def spec_of(job: Job) -> ScheduleSpec:
         ends_at_ms=job.ends_at_ms,
         interval_mode=job.interval_mode,
     )
+    return spec if job.moves is None else with_moves_of(job, spec)
+
+
+def with_moves_of(job: Job, spec: ScheduleSpec) -> ScheduleSpec:
+    """Return a plain schedule with the job's way of moving ticks."""
+    if job.moves is None:
+        return spec
+    return MovingSpec(**asdict(spec), direction=job.move_ticks, work_week=job.work_week, moves=job.moves)
 
 
 def has_jitter(job: Job) -> bool:

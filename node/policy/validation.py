@@ -28,7 +28,8 @@ from node.cron.schedule import (
 from node.interface.errors import FieldError, Invalid
 from node.interface.jobs import has_interval_mode
 from node.interface.timeouts import timeout_of
-from node.policy.timeline import spec_of
+from node.policy.moved_ticks import check_movable
+from node.policy.timeline import spec_of, with_moves_of
 from statemachine.jobs.validation import task_errors
 from statemachine.model.defaults import non_default_reader
 from statemachine.model.fields import ErrorAt, limit_errors
@@ -95,6 +96,8 @@ def admit(
         errors.append(("all_nodes", f"cannot be used with a {kind} target, which runs on no Horae node; remove it"))
     if type(request.target) is TaskTarget:
         errors += task_errors(request, request.target)
+    if request.work_week and request.move_ticks is None:
+        errors.append(("work_week", "applies only with move_ticks; to skip weekdays, leave them out of the schedule"))
     if request.run_in is not None:
         request = _with_run_at(request, now_ms, errors, is_in_range="run_in" not in dict(over_limit))
     if before is not None:
@@ -297,7 +300,9 @@ def _parse_times(
         schedule = compile_schedule(spec, job_id)
         if request.starts_at is not None and schedule.has_local_days:
             _check_anchor(request.starts_at, spec.tz)
-        if before is not None and has_same_ticks(spec, before):
+        if request.move_ticks is not None:
+            check_movable(spec, job_id)
+        if before is not None and has_same_ticks(with_moves_of(before, spec), before):
             return spec, schedule.next(now_ms)
         if before is None and request.max_runs is not None and request.runs_used >= request.max_runs:
             return spec, None

@@ -17,8 +17,8 @@ from executor.base.run_values import RunValues
 from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
 from node.base.config import NodeConfig
-from node.cron.schedule import InvalidSchedule, compile_schedule
-from node.policy.timeline import spec_of
+from node.cron.schedule import InvalidSchedule
+from node.policy.timeline import schedule_of
 from node.runner.concurrency_limit import ConcurrencyLimit
 from node.runner.target_secrets import CachedSecrets, ResolvedTarget, SecretMissing
 from node.runner.timers import ClaimKey
@@ -141,7 +141,7 @@ class ClaimedAttempt:
         if self._tick_gap_ms is None:
             job, due_ms = self.definition.job, self.claim.due_ms
             try:
-                next_ms = compile_schedule(spec_of(job), job.job_id).next(due_ms)
+                next_ms = schedule_of(job).next(due_ms)
             except InvalidSchedule:  # such as a time zone that this machine lacks
                 next_ms = due_ms
             self._tick_gap_ms = TIME_MS_MAX if next_ms is None else next_ms - due_ms

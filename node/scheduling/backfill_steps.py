@@ -6,13 +6,12 @@ As in the ticker, each proposal is a compare-and-set, so after a lost response i
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 
-from msgspec.structs import replace
-
 from executor.base import watchdog
 from executor.base.fair_queue import FairQueue
 from node.base.isolation import contain
 from node.policy.excluded_days import next_allowed
 from node.policy.plans import Plan, make_plan
+from node.policy.timeline import without_edits
 from node.scheduling.ticker import BACKLOG_MS, ERROR_DELAY_MS, STEP_S
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX, BACKFILL_SLICE_MAX
 from statemachine.model.records import Backfill, Job
@@ -125,7 +124,7 @@ class BackfillSteps:
 
 def backfill_plan(view: ReadView, job: Job) -> Plan:
     """Return a plan in which the job's current schedule and calendars apply at all times."""
-    return make_plan(view, replace(job, earlier_schedules=None))
+    return make_plan(view, without_edits(job))
 
 
 def tick_before(plan: Plan, tick_ms: int) -> int:

@@ -9,7 +9,7 @@ from node.interface.errors import Conflict, FieldError, Invalid, NotFound
 from node.interface.paging import Page, PageOptions
 from node.policy.excluded_days import ExcludedDays
 from node.policy.plans import excluded_days_of
-from node.policy.timeline import schedule_of
+from node.policy.timeline import schedule_of, without_edits
 from node.policy.validation import parse_args
 from node.service.core.base import BaseService
 from node.service.core.idempotency import request_digest
@@ -52,7 +52,7 @@ class Backfills(BaseService):
         """Count the ticks that `start` would run, without changing anything."""
         _check_range(from_ms, to_ms, self._clock.wall_ms())
         with await self._reads.open() as (view, _):
-            job = live_job(view, job_id)
+            job = without_edits(live_job(view, job_id))
             excluded = excluded_days_of(view, job)
         ticks = schedule_of(job)
         count, first_ms, last_part = 0, None, None

@@ -1,18 +1,26 @@
 """The calendar service. Days are given as text and stored as merged spans of ordinals."""
 
+from collections.abc import Sequence
 from typing import Unpack
 
-from node.interface.errors import Conflict, NotFound
+from node.interface.errors import Conflict, HoraeError, NotFound
 from node.interface.paging import Consistency, Page, PageOptions, Read
+from node.policy.calendar_warnings import calendar_ended, move_warnings
+from node.policy.edits import calendar_edit
+from node.policy.move_edits import has_outdated_calendars
 from node.policy.resources import CalendarRequest, calendar_of
 from node.service.core.base import BaseService
-from node.service.core.proposer import expect_ok, read_after_commit
+from node.service.core.paging import in_turns
+from node.service.core.proposer import expect_ok, in_slices, read_after_commit
 from statemachine.model.limits import CALENDARS_MAX
 from statemachine.model.records import (
     Calendar,
 )
 from statemachine.protocol.commands import DeleteCalendar, PutCalendar
 from statemachine.queries.read_view import ReadView
+
+WARNINGS_MAX = 20
+EDIT_TRIES_MAX = 5
 
 
 class Calendars(BaseService):
@@ -39,6 +47,41 @@ class Calendars(BaseService):
             raise Conflict(f"The limit of {CALENDARS_MAX} calendars is reached. Delete one first.")
         expect_ok(reply)
         return (await read_after_commit("The calendar was saved", self.get(name)))[0]
+
+    async def update_jobs(self, calendar: Calendar) -> Sequence[str]:
+        """Give a saved calendar's days to the jobs that move ticks. Return warnings about the calendar and the jobs.
+
+        A job that is left out, even by a crash, keeps its old days until the leader's check of next ticks finds it.
+        """
+        job_ids = await read_after_commit("The calendar was saved", self._moving_jobs(calendar.name))
+        of_jobs = await in_slices(self._update_job, job_ids)
+        ended = calendar_ended(calendar, self._clock.wall_ms())
+        warnings = [] if ended is None else [str(ended)]
+        return [*warnings, *filter(None, of_jobs)][:WARNINGS_MAX]
+
+    async def _moving_jobs(self, name: str) -> Sequence[str]:
+        async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
+            jobs = filter(None, map(view.job, view.job_index().by_calendar(name)))
+            return [job.job_id async for job in in_turns(jobs) if job.move_ticks]
+
+    async def _update_job(self, job_id: str) -> str | None:
+        """Update one job, and return a warning about it if there is one."""
+        cause = "it is quarantined, or kept changing"
+        try:
+            for _ in range(EDIT_TRIES_MAX):
+                with await self._reads.open() as (view, _):
+                    job, now_ms = view.job(job_id), self._clock.wall_ms()
+                    if job is None or job.deleted_ms is not None:
+                        return None
+                    if not has_outdated_calendars(view, job):
+                        return next(map(str, move_warnings(view, job, now_ms)), None)
+                    if job.quarantine is not None:
+                        break
+                    command = calendar_edit(view, job, now_ms)
+                await self._proposer.propose(command)
+        except HoraeError as error:
+            cause = str(error)
+        return f"Job {self._reads.job_name(job_id)} still uses the earlier days: {cause}"
 
     async def delete(self, name: str, *, expected_version: int | None = None) -> None:
         """Delete a calendar. Raise Conflict if a job uses it."""

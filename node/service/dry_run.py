@@ -4,7 +4,7 @@ No check is repeated here. Only the source of read views and the way to the Raft
 """
 
 import dataclasses
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 
 from msgspec.structs import replace
@@ -22,7 +22,7 @@ from node.service.teams import Teams
 from raftlog.base.interface import Lane
 from statemachine.machine import apply_to_overlay
 from statemachine.model.job_spec import JobRequest
-from statemachine.model.records import CompletedJob, Job
+from statemachine.model.records import Calendar, CompletedJob, Job
 from statemachine.protocol.commands import PutJob
 from statemachine.queries.read_view import ReadView
 from statemachine.store.checksums import Transaction
@@ -51,7 +51,7 @@ class DryRun:
         own = dataclasses.replace(deps, reads=_Reads(deps.reads, self._view), proposer=_Proposer(deps, overlay))
         self.jobs = _Jobs(own, history=history)
         self.teams = Teams(own)
-        self.calendars = Calendars(own)
+        self.calendars = _Calendars(own)
         self.groups = Groups(own)
 
     async def validate_job(self, request: JobRequest, *, job_id: str | None = None) -> JobValidated:
@@ -77,6 +77,12 @@ def _is_complete(job: Job, completed: CompletedJob) -> bool:
     if job.run_at_ms is not None:
         return job.run_at_ms == completed.run_at_ms
     return job.first_due_ms is None or (job.max_runs is not None and completed.runs_used >= job.max_runs)
+
+
+class _Calendars(Calendars):
+    async def update_jobs(self, calendar: Calendar) -> Sequence[str]:
+        """Leave the jobs alone, because the later changes of a dry run expect their stored versions."""
+        return ()
 
 
 class _Reads(Reads):

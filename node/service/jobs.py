@@ -51,10 +51,12 @@ from node.interface.placeholders import with_stored_credentials
 from node.interface.responses import LabelListResponse
 from node.interface.timeouts import SHORT_TIMEOUT_S
 from node.policy import previews
+from node.policy.calendar_warnings import warnings_of
 from node.policy.change_effects import dropped_runs, had_started
 from node.policy.edits import with_timeline
 from node.policy.keys import is_waiting, with_current_time, with_remembered_time
 from node.policy.make_up import report_missed
+from node.policy.move_edits import with_first_moves
 from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import excluded_days_of, next_tick_to_run
 from node.policy.timeline import due_ms_of, spec_of
@@ -264,10 +266,12 @@ class Jobs(BaseService):
             spec = with_interval_mode(previews.spec_to_preview(schedule, tz, starts_at, job), interval_mode, job)
         return previews.preview(spec, from_ms=from_ms, count=count, job=job, excluded=excluded)
 
-    async def _read_back(self, job_id: str, index: int | None = None) -> JobView:
+    async def _read_back(self, job_id: str, index: int | None = None) -> JobChanged:
         """Return a job after a write, even if it is now deleted. `index`, if given, is a read index taken later."""
         with self._reads.open_at(await self._reads.read_index() if index is None else index) as (view, _):
-            return job_view(view, stored_job(view, job_id))
+            job = stored_job(view, job_id)
+            found = warnings_of(view, job, self._clock.wall_ms()) if job.exclude_calendars or job.moves else ()
+            return JobChanged(view=job_view(view, job), effective=True, warnings=tuple(map(str, found)))
 
     # --- New jobs and manual runs
 
@@ -276,6 +280,8 @@ class Jobs(BaseService):
         new = self.prepare(request, idempotency_key=idempotency_key)
         if new.team not in self._team_names.accepted:
             [new] = await self._with_checked_teams([new])
+        if request.move_ticks:
+            new = await self._with_moves(new)
         reply = await self._in_group(new.command) if isinstance(new.command, PutJob) else None
         return await self._create(new, reply)
 
@@ -298,6 +304,16 @@ class Jobs(BaseService):
         errors = {team: error async for team in in_turns(teams) if (error := await names.confirmed_error(team))}
         return [replace(new, command=errors[new.team]) if new.team in errors else new for new in jobs]
 
+    async def _with_moves(self, new: NewJob) -> NewJob:
+        """Return the new job with the days of its calendars if it moves ticks, or with its rejection."""
+        if not isinstance(new.command, PutJob) or not new.command.job.move_ticks:
+            return new
+        with await self._reads.open() as (view, _):
+            try:
+                return replace(new, command=replace(new.command, job=with_first_moves(view, new.command.job)))
+            except Invalid as error:
+                return replace(new, command=error.with_traceback(None))
+
     def _in_group(self, create: PutJob) -> Awaitable[AnyReply | None]:
         return self._create_groups.add(create)
 
@@ -316,6 +332,8 @@ class Jobs(BaseService):
         """Create up to CREATED_JOBS_MAX jobs in one write. Return what `create` would return or raise for each."""
         try:
             jobs = await self._with_checked_teams(jobs)
+            if [new for new in jobs if type(new.command) is PutJob and new.command.job.move_ticks]:
+                jobs = await in_slices(self._with_moves, jobs)
         except HoraeError as error:
             return [error] * len(jobs)
         creates = {number: new.command for number, new in enumerate(jobs) if isinstance(new.command, PutJob)}
@@ -323,7 +341,8 @@ class Jobs(BaseService):
         outcomes: dict[int, JobCreated | HoraeError] = {
             number: put_result(creates[number].job, reply)
             for number, reply in replies.items()
-            if isinstance(reply, JobReply) and reply.code == "ok" and not creates[number].job.exclude_calendars
+            if isinstance(reply, JobReply) and reply.code == "ok"
+            if not (creates[number].job.exclude_calendars or creates[number].job.moves)
         }
         if others := [number for number in range(len(jobs)) if number not in outcomes]:  # These may have to wait.
             found = await asyncio.gather(*(self._outcome(jobs[number], replies.get(number)) for number in others))
@@ -369,11 +388,11 @@ class Jobs(BaseService):
             index = await read_after_commit("The job was created earlier", self._reads.read_index())
             with self._reads.open_at(index) as (state, _):
                 return _repeated(state, created.job_id)
-        if not command.job.exclude_calendars:
+        if not (command.job.exclude_calendars or command.job.moves):
             return created
         # The tick in the reply may fall on an excluded day.
-        view = await read_after_commit("The job was created", self._read_back(created.job_id))
-        return replace(created, next_run_ms=view.next_run_ms)
+        stored = await read_after_commit("The job was created", self._read_back(created.job_id))
+        return replace(created, next_run_ms=stored.view.next_run_ms, warnings=stored.warnings)
 
     async def _created_earlier(self, team: str, key: str, digest: bytes) -> JobCreated | None:
         with await self._reads.open() as (view, _):
@@ -423,8 +442,8 @@ class Jobs(BaseService):
         """Create or replace a job. A paused job stays paused, and an identical definition changes nothing."""
         result = await self._put(put)
         if result.created:
-            view = await read_after_commit("The job was created", self._read_back(result.job_id))
-            return JobChanged(view=view, effective=True, created=True)
+            stored = await read_after_commit("The job was created", self._read_back(result.job_id))
+            return dataclasses.replace(stored, created=True)
         return await read_after_commit("The job was updated", self._changed(result.job_id, result.version))
 
     async def put_many(self, puts: Sequence[JobPut]) -> Sequence[JobCreated | HoraeError]:
@@ -526,6 +545,8 @@ class Jobs(BaseService):
             raise
         if job.team not in self._team_names.accepted and (error := self._team_names.error(view, job.team)):
             raise error
+        if job.move_ticks:
+            job = with_first_moves(view, job)
         return completed(job) or _create_command(request, job, put.idempotency_key, digest)
 
     def _admit_put(self, put: JobPut, job_id: str, now_ms: int, stored: Job | None = None) -> Job:
@@ -546,10 +567,10 @@ class Jobs(BaseService):
         ):
             return None
         result = replace(put_result(command.job, reply), created=not command.expected_version)
-        if not command.job.exclude_calendars:
+        if not (command.job.exclude_calendars or command.job.moves):
             return result
-        view = await read_after_commit("The job was written", self._read_back(result.job_id))
-        return replace(result, next_run_ms=view.next_run_ms)
+        stored = await read_after_commit("The job was written", self._read_back(result.job_id))
+        return replace(result, next_run_ms=stored.view.next_run_ms, warnings=stored.warnings)
 
     async def pause(
         self,
@@ -613,7 +634,7 @@ class Jobs(BaseService):
         _new_version(
             job_id, await self._proposer.propose(ReleaseQuarantine(now_ms=self._clock.wall_ms(), job_id=job_id))
         )
-        return await read_after_commit("The job was released", self._read_back(job_id))
+        return (await read_after_commit("The job was released", self._read_back(job_id))).view
 
     async def delete(self, ref: JobRef, *, expected_version: int | None = None) -> JobDeleted:
         """Delete a job. The result is effective if none of its runs can still start."""
@@ -715,7 +736,7 @@ class Jobs(BaseService):
 
     async def _changed(self, job_id: str, version: int, kinds: Container[JobChange] = ("edit",)) -> JobChanged:
         effects, index = await self._effects({job_id: version}, kinds)
-        return JobChanged(view=await self._read_back(job_id, index), **effects[job_id]._asdict())
+        return dataclasses.replace(await self._read_back(job_id, index), **effects[job_id]._asdict())
 
     async def _batch_effects(
         self, versions: Mapping[str, int], kinds: Container[JobChange] = ("edit",)

@@ -13,7 +13,7 @@ from msgspec import structs
 
 from node.archive.scan import retention_class
 from node.archive.selection import TickEntry
-from node.cron.schedule import InvalidSchedule, Schedule, compile_schedule
+from node.cron.schedule import InvalidSchedule, Schedule
 from node.policy.timeline import schedule_of, spec_of, timeline_of
 from node.policy.validation import has_same_ticks
 from statemachine.history.retention import RetentionRule, retention_of
@@ -146,7 +146,7 @@ def is_idle(index: TickIndex, job: Job, first_ms: int, last_ms: int) -> bool:
     if job.version > 1 or job.deleted_ms is not None:
         return False
     try:
-        tick_ms = compile_schedule(spec_of(job), job.job_id).next(first_ms - 1)
+        tick_ms = schedule_of(job).next(first_ms - 1)
     except InvalidSchedule:
         return False
     if tick_ms is not None and tick_ms <= last_ms:

@@ -318,7 +318,9 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.jobs.fire:_advance", "job.max_runs is not None:\n        item", "False:\n        item"
     ),
     "misfire-not-recorded": Mutant("statemachine.jobs.fire:_advance", "record_skip(ctx, job, ticks, row)", "pass"),
-    "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "if job.exclude_calendars", "if False"),
+    "calendar-ignored": Mutant(
+        "node.policy.plans:excluded_days_of", "if job.exclude_calendars or job.moves", "if False"
+    ),
     "overlap-off-by-one": Mutant("statemachine.runs.overlap_policy:has_room", "< run.limit", "<= run.limit"),
     "busy-job-released-early": Mutant(
         "statemachine.runs.overlap.early_release:_is_eligible",

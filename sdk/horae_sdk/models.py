@@ -292,6 +292,8 @@ class CalendarResponse(TypedDict):
     """Version, incremented by every change. It is also the `ETag`."""
     updated_at: str
     """Time of the last change."""
+    warnings: NotRequired[list[str]]
+    """After a write: sentences about the calendar and its jobs, if there are any."""
 
 
 class CalendarPageResponse(TypedDict):
@@ -416,6 +418,8 @@ class ChangeResultResponse(TypedDict):
     already_started: NotRequired[bool]
     """True if a one-off job got a new time after its run at the old time had started, and that run has succeeded or
     still may. The job also runs at the new time. Omitted if false."""
+    warnings: NotRequired[list[str]]
+    """Warnings about the calendars of a saved job."""
 
 
 class ChangesValidatedResponse(TypedDict):
@@ -846,6 +850,8 @@ class FindingKeyResponse(TypedDict):
         "backup_overdue",
         "before_creation",
         "calendar",
+        "calendar_ended",
+        "calendar_outdated",
         "cancelled",
         "certificate_expired",
         "certificate_expiring",
@@ -945,6 +951,8 @@ class FindingKeyResponse(TypedDict):
         "task_paused",
         "task_workers_busy",
         "team_quota",
+        "tick_moved",
+        "tick_not_moved",
         "tick_overdue",
         "timeout",
         "tls_error",
@@ -977,6 +985,8 @@ class FindingResponse(TypedDict):
         "backup_overdue",
         "before_creation",
         "calendar",
+        "calendar_ended",
+        "calendar_outdated",
         "cancelled",
         "certificate_expired",
         "certificate_expiring",
@@ -1076,6 +1086,8 @@ class FindingResponse(TypedDict):
         "task_paused",
         "task_workers_busy",
         "team_quota",
+        "tick_moved",
+        "tick_not_moved",
         "tick_overdue",
         "timeout",
         "tls_error",
@@ -1613,6 +1625,13 @@ class JobResponse(TypedDict):
     """Schedule no ticks after this time."""
     exclude_calendars: list[str]
     """Skip ticks on the days in these calendars."""
+    move_ticks: Literal["next", "previous"] | None
+    """Move a tick from an excluded day to the same local time on the `next` or `previous` working day: one that is
+    in `work_week` and not in `exclude_calendars`. If a clock change skips that time, the tick runs after the
+    change. The schedule may have 24 ticks a day, and the calendars 2,000 dates or ranges in all. `starts_at` and
+    `ends_at` apply before the move."""
+    work_week: list[Literal["fri", "mon", "sat", "sun", "thu", "tue", "wed"]]
+    """Working days of the week, for `move_ticks`. Defaults to Monday to Friday."""
     labels: dict[str, str]
     """Labels for filtering jobs."""
     run_on: dict[str, str]
@@ -1772,6 +1791,13 @@ class JobChangedResponse(TypedDict):
     """Schedule no ticks after this time."""
     exclude_calendars: list[str]
     """Skip ticks on the days in these calendars."""
+    move_ticks: Literal["next", "previous"] | None
+    """Move a tick from an excluded day to the same local time on the `next` or `previous` working day: one that is
+    in `work_week` and not in `exclude_calendars`. If a clock change skips that time, the tick runs after the
+    change. The schedule may have 24 ticks a day, and the calendars 2,000 dates or ranges in all. `starts_at` and
+    `ends_at` apply before the move."""
+    work_week: list[Literal["fri", "mon", "sat", "sun", "thu", "tue", "wed"]]
+    """Working days of the week, for `move_ticks`. Defaults to Monday to Friday."""
     labels: dict[str, str]
     """Labels for filtering jobs."""
     run_on: dict[str, str]
@@ -1997,6 +2023,13 @@ class JobRequest(TypedDict):
     """Schedule no ticks after this time."""
     exclude_calendars: NotRequired[list[str]]
     """Skip ticks on the days in these calendars."""
+    move_ticks: NotRequired[Literal["next", "previous"] | None]
+    """Move a tick from an excluded day to the same local time on the `next` or `previous` working day: one that is
+    in `work_week` and not in `exclude_calendars`. If a clock change skips that time, the tick runs after the
+    change. The schedule may have 24 ticks a day, and the calendars 2,000 dates or ranges in all. `starts_at` and
+    `ends_at` apply before the move."""
+    work_week: NotRequired[list[Literal["fri", "mon", "sat", "sun", "thu", "tue", "wed"]]]
+    """Working days of the week, for `move_ticks`. Defaults to Monday to Friday."""
     labels: NotRequired[Mapping[str, str]]
     """Labels for filtering jobs."""
     run_on: NotRequired[Mapping[str, str]]
@@ -2114,6 +2147,13 @@ class JobRequestPatch(TypedDict):
     """Schedule no ticks after this time."""
     exclude_calendars: NotRequired[list[str] | None]
     """Skip ticks on the days in these calendars."""
+    move_ticks: NotRequired[Literal["next", "previous"] | None | None]
+    """Move a tick from an excluded day to the same local time on the `next` or `previous` working day: one that is
+    in `work_week` and not in `exclude_calendars`. If a clock change skips that time, the tick runs after the
+    change. The schedule may have 24 ticks a day, and the calendars 2,000 dates or ranges in all. `starts_at` and
+    `ends_at` apply before the move."""
+    work_week: NotRequired[list[Literal["fri", "mon", "sat", "sun", "thu", "tue", "wed"]] | None]
+    """Working days of the week, for `move_ticks`. Defaults to Monday to Friday."""
     labels: NotRequired[Mapping[str, str | None] | None]
     """Labels for filtering jobs."""
     run_on: NotRequired[Mapping[str, str | None] | None]
@@ -3247,6 +3287,13 @@ class TaskOptions(TypedDict):
     """Schedule no ticks after this time."""
     exclude_calendars: NotRequired[list[str]]
     """Skip ticks on the days in these calendars."""
+    move_ticks: NotRequired[Literal["next", "previous"] | None]
+    """Move a tick from an excluded day to the same local time on the `next` or `previous` working day: one that is
+    in `work_week` and not in `exclude_calendars`. If a clock change skips that time, the tick runs after the
+    change. The schedule may have 24 ticks a day, and the calendars 2,000 dates or ranges in all. `starts_at` and
+    `ends_at` apply before the move."""
+    work_week: NotRequired[list[Literal["fri", "mon", "sat", "sun", "thu", "tue", "wed"]]]
+    """Working days of the week, for `move_ticks`. Defaults to Monday to Friday."""
     labels: NotRequired[Mapping[str, str]]
     """Labels for filtering jobs."""
     notify: NotRequired[Notify | None]

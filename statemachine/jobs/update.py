@@ -8,6 +8,7 @@ from statemachine.jobs.indexes import index_jobs, job_id_by_name, unindex_job
 from statemachine.jobs.moves import leave_old_time, may_have_started, succession
 from statemachine.jobs.skips import record_moved_tick, revisits_skipped_range
 from statemachine.jobs.versions import archive, store_idempotency_key
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS, TIME_MS_MAX
 from statemachine.model.records import (
     PAUSE_FIELDS,
     Job,
@@ -54,7 +55,21 @@ def update_rejection(ctx: ApplyContext, command: PutJob) -> JobReply | None:
         return JobReply(code="already_started")
     if not _is_accounted_for(ctx, before, command) or revisits_skipped_range(ctx, before, job.first_due_ms):
         return JobReply(code="not_due", job_id=job.job_id, version=before.version)
+    if (job.moves or before.moves) and _may_repeat_tick(ctx, before, job):
+        return JobReply(code="not_due", job_id=job.job_id, version=before.version)
     return None
+
+
+def _may_repeat_tick(ctx: ApplyContext, before: Job, job: Job) -> bool:
+    """Return whether an edit of moved ticks decides again on a tick whose run may start before it is withdrawn.
+
+    Any other edit gives such a tick the same run. This one may give it another time, at which it would run again.
+    """
+    if has_same_timeline(job, before):
+        return False
+    edit_ms = max(job.updated_ms, job.ticks_after_ms)
+    fired_ms = next((due_ms for due_ms, _, _ in ctx.rows(job.job_id).ticks_after(edit_ms)), TIME_MS_MAX)
+    return fired_ms <= ctx.now_ms + CLOCK_SKEW_MAX_MS
 
 
 def _hides_active_runs(transaction: Transaction, tables: Tables, before: Job, job: Job) -> bool:

@@ -5,7 +5,7 @@ A field added to `JobSpec` is validated, stored, returned by the API and documen
 (see "Stored formats" in DESIGN.md).
 """
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, get_args
 
 import msgspec
 
@@ -14,6 +14,7 @@ from statemachine.model.fields import doc, field_doc
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
     CALENDAR_NAME_LENGTH_MAX,
+    CALENDAR_SPANS_MAX,
     DAY_S,
     GROUP_NAME_LENGTH_MAX,
     JOB_CALENDARS_MAX,
@@ -23,6 +24,7 @@ from statemachine.model.limits import (
     LABELS_MAX,
     LEASE_S_DEFAULT,
     LEASE_S_MIN,
+    MOVED_TICKS_A_DAY_MAX,
     NAME_LENGTH_MAX,
     OUTAGE_RETRIES_DEFAULT,
     RUN_ON_MAX,
@@ -38,6 +40,10 @@ DEFAULT_TEAM = "default"
 OverlapPolicy = Literal["allow", "skip", "queue_one", "queue_all", "replace"]
 MisfirePolicy = Literal["skip", "run_once", "catch_up"]
 IntervalMode = Literal["anchored", "epoch"]
+MoveDirection = Literal["next", "previous"]
+Weekday = Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
+WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
+WORK_WEEK_DEFAULT = WEEKDAYS[:5]
 DeliveryMode = Literal["at_least_once", "at_most_once"]
 NotifyEvent = Literal["dead", "failed", "recovered", "late", "skipped", "output", "unhealthy", "overdue"]
 """dead: a run used all its attempts. failed: an attempt failed. recovered: a run succeeded after a failure
@@ -386,6 +392,22 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
             max_items=JOB_CALENDARS_MAX,
             item_length=CALENDAR_NAME_LENGTH_MAX,
         ),
+    ] = ()
+    move_ticks: Annotated[
+        MoveDirection | None,
+        doc(
+            "Move a tick from an excluded day to the same local time on the `next` or `previous` working day: one "
+            "that is in `work_week` and not in `exclude_calendars`. If a clock change skips that time, the tick runs "
+            f"after the change. The schedule may have {MOVED_TICKS_A_DAY_MAX} ticks a day, and the calendars "
+            f"{CALENDAR_SPANS_MAX:,} dates or ranges in all. `starts_at` and `ends_at` apply before the move.",
+            "Move ticks",
+        ),
+        OMIT_DEFAULT,
+    ] = None
+    work_week: Annotated[
+        tuple[Weekday, ...],
+        doc("Working days of the week, for `move_ticks`. Defaults to Monday to Friday.", "Work week", max_items=7),
+        OMIT_DEFAULT,
     ] = ()
     labels: Annotated[
         dict[str, str],

@@ -140,6 +140,31 @@ class EarlierSchedule(NamedTuple):
     max_runs: int | None = None
 
 
+class Calendar(Record, frozen=True, kw_only=True):
+    """A named set of days that jobs can exclude."""
+
+    name: str
+    tz: str | None = None
+    """Time zone of the days. None means each job's own time zone."""
+    spans: tuple[tuple[int, int], ...] = ()
+    """Sorted, disjoint (first day, last day) pairs, as `date.toordinal()` values."""
+    version: int = 0
+    updated_ms: int = 0
+
+
+class TickMoves(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a job's moved ticks depend on, besides its definition. Nodes evaluate it (node/policy/moved_ticks.py)."""
+
+    calendars: tuple[Calendar, ...] = ()
+    """A copy of the job's calendars. A change of one reaches the job as an edit."""
+    since_ms: int = 0
+    """The time of the last edit of the timeline. Earlier versions have decided on the ticks up to it."""
+    carried_ms: tuple[int, ...] = ()
+    """The times after `since_ms` to which earlier ticks were moved, in order. They are ticks of this version."""
+    early_ms: tuple[int, ...] = ()
+    """The ticks after `since_ms` that were moved to a time before it. They stay excluded, and do not move again."""
+
+
 class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """A stored job: its spec, its parsed times and its status. Ticks never rewrite it.
 
@@ -195,6 +220,8 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The place in line that a one-off had when it was moved (jobs/moves.py)."""
     earlier_run_id: Annotated[str | None, OMIT_DEFAULT] = None
     """The run of an earlier time that a node or worker held when the one-off was moved."""
+    moves: Annotated[TickMoves | None, OMIT_DEFAULT] = None
+    """Set if the job has `move_ticks`, or if its timeline may still have moved ticks."""
 
     @property
     def target_type(self) -> str:
@@ -229,6 +256,7 @@ _SERVER_FIELDS = (
     "is_completed",
     "inherited_ms",
     "earlier_run_id",
+    "moves",
     *PAUSE_FIELDS,
 )
 """Job fields that a request cannot set."""
@@ -241,7 +269,7 @@ def is_same_definition(job: Job, before: Job) -> bool:
 
 _timeline_fields = attrgetter(
     *("expressions", "run_at_ms", "tz", "dst_gap", "dst_fold", "interval_mode", "starts_at_ms", "ends_at_ms"),
-    *("jitter_s", "exclude_calendars", "max_runs"),
+    *("jitter_s", "exclude_calendars", "max_runs", "move_ticks", "work_week", "moves"),
 )
 
 
@@ -1282,18 +1310,6 @@ class Backfill(Record, frozen=True, kw_only=True):
     reason: str | None = None
     created_ms: int
     finished_ms: int | None = None
-
-
-class Calendar(Record, frozen=True, kw_only=True):
-    """A named set of days that jobs can exclude."""
-
-    name: str
-    tz: str | None = None
-    """Time zone of the days. None means each job's own time zone."""
-    spans: tuple[tuple[int, int], ...] = ()
-    """Sorted, disjoint (first day, last day) pairs, as `date.toordinal()` values."""
-    version: int = 0
-    updated_ms: int = 0
 
 
 class DiskUsage(NamedTuple):

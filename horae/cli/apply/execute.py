@@ -146,6 +146,7 @@ class Applier:
             kept=plan.kept,
             effective=response.get("effective", True),
             effects=effects_of(response) if result == "updated" else {},
+            warnings=response.get("warnings", ()),
         )
 
     def former_sources(self) -> Counter[str | None]:

@@ -37,7 +37,7 @@ def report(
     show(result, output, lambda _: "\n".join(_lines(outcomes, counts, is_dry_run=is_dry_run)))
     for item in outcomes:
         if item.document is not None and item.result in ("created", "updated"):
-            show_warnings(item.document.body, f"{item.team}/{item.name}")
+            show_warnings(item.document.body, f"{item.team}/{item.name}", {"warnings": item.warnings})
     for message in messages:
         click.echo(f"{click.style('rejected', fg='red')} {sanitize(message)}", err=True)
 

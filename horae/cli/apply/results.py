@@ -36,6 +36,7 @@ class ApplyResult:
     errors: Sequence[FieldError] = ()
     effective: bool = True
     effects: Json = field(default_factory=dict)
+    warnings: Sequence[str] = ()
 
 
 class Results(dict[int, ApplyResult]):

@@ -133,7 +133,8 @@ async def write(client: AsyncClient, chain: Chain, dry_run: DryRun | None) -> Js
     [(_, result)] = [one async for one in write_chains(client, [chain], dry_run)]
     raise_problem(result)
     job = chain.current if dry_run else await client.job(result["job_id"])
-    return {**(job or {}), "effective": result.get("effective", True), **effects_of(result)}
+    outcome = {"effective": result.get("effective", True), "warnings": result.get("warnings", [])}
+    return {**(job or {}), **outcome, **effects_of(result)}
 
 
 def update_chain(desired: DesiredJob, current: Json, changes: Sequence[Change]) -> Chain:

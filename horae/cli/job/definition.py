@@ -56,7 +56,7 @@ def create(server: str, output: str | None, idempotency_key: str | None, **optio
     body = cast("JobRequest", build_request(options))
     created = call(server, lambda client: client.create_job(body, idempotency_key=idempotency_key))
     show(created, output, lambda job: f"created job {job['job_id']}, {format_next_run(job)}")
-    show_warnings(body, body["name"])
+    show_warnings(body, body["name"], created)
     if (name := body.get("team", "default")) != "default":
         team = call(server, lambda client: optional(client.team(name)))
         if team is not None and (team["version"], team["jobs"]) == (0, 1):

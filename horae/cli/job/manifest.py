@@ -131,7 +131,7 @@ def show_outcome(outcome: Outcome, output: str | None, *, note: str = "") -> Non
     }
     show(value, output, lambda _: "\n".join(lines))
     if not outcome.is_dry_run:  # The job of a dry run still has the old definition.
-        show_warnings(job, job["name"])
+        show_warnings(job, job["name"], job)
     if not value["effective"]:
         warn_not_effective()
     if outcome.changes and (record := file_of(job["source"])) and is_original(job):

@@ -23,11 +23,12 @@ def format_effects(response: Json) -> str:
     return text + (" (its run at the old time has already started)" if response.get("already_started") else "")
 
 
-def show_warnings(job: Json, name: object) -> None:
-    """Print the warnings about a job's definition."""
+def show_warnings(job: Json, name: object, response: Json) -> None:
+    """Print the warnings about a job's definition, and those of the server, which alone knows the calendars."""
     from httpapi.formats.job_warnings import job_warnings
 
-    for warning in job_warnings(job.get("args"), job.get("schedule"), job):
+    own = job_warnings(job.get("args"), job.get("schedule"), job)
+    for warning in dict.fromkeys([*own, *response.get("warnings", ())]):
         click.echo(sanitize(f"warning: {name}: {warning}"), err=True)
 
 

@@ -13,11 +13,11 @@ from heapq import heappush, heappushpop, merge
 from itertools import count, islice, repeat
 from typing import NamedTuple
 
-from node.cron.schedule import InvalidSchedule, Schedule, compile_schedule
+from node.cron.schedule import InvalidSchedule, Schedule
 from node.interface.jobs import FORECAST_STEP_MS, Forecast
 from node.policy.excluded_days import ExcludedDays
 from node.policy.plans import excluded_days_of
-from node.policy.timeline import due_ms_of, spec_of
+from node.policy.timeline import due_ms_of, schedule_of
 from node.service.core.paging import in_turns
 from statemachine.queries.due_index import DueIndex, DueTick
 from statemachine.queries.read_view import ReadView
@@ -155,7 +155,7 @@ def _group_of(view: ReadView, job_id: str) -> _Group | None:
     if job.max_runs is not None and view.next_run_ms(job_id) is None:
         return None
     try:
-        schedule = compile_schedule(spec_of(job), job_id)
+        schedule = schedule_of(job)
     except InvalidSchedule:
         return None  # written by another version, so it cannot be evaluated
     tick_ms = view.next_run_ms(job_id) if job.jitter_s else None

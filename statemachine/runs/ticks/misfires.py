@@ -86,7 +86,7 @@ def _is_next_tick_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
 
 def is_unfired_tick_missed(job: Job, run: Run, unfired_ms: int | None, now_ms: int) -> bool:
     """Return whether the ticker is going to run a missed tick after that of `run`. Dispatch often comes first."""
-    if unfired_ms is None or job.exclude_calendars:  # A calendar may exclude every one of them.
+    if unfired_ms is None or job.exclude_calendars or job.moves:  # A calendar may exclude every one of them.
         return False
     jitter_ms = run.first_release_ms - run.due_ms
     return run.due_ms < unfired_ms < now_ms - jitter_ms - job.misfire_grace_s * 1000

@@ -3,9 +3,9 @@
 import pytest
 
 from statemachine.model import limits
-from statemachine.model.records import Calendar
+from statemachine.model.records import Calendar, TickMoves
 from statemachine.protocol.commands import PutCalendar
-from tests.support.statemachine.driver import NOW_MS, Driver
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
 
 
 def put(driver: Driver, name: str = "x", **fields: object) -> object:
@@ -16,6 +16,25 @@ def test_the_number_of_calendars_is_limited(driver: Driver, monkeypatch: pytest.
     monkeypatch.setattr("statemachine.jobs.calendars.CALENDARS_MAX", 2)
     assert [put(driver, name).code for name in "abc"] == ["ok", "ok", "calendars_limit"]  # type: ignore[attr-defined]
     assert put(driver, "a", spans=((1, 1),)).version == 2  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize(
+    ("ahead_ms", "edit", "code"),
+    [
+        (limits.CLOCK_SKEW_MAX_MS, {"moves": None}, "not_due"),
+        (limits.CLOCK_SKEW_MAX_MS + 1, {"moves": None}, "ok"),
+        (1000, {"moves": None, "ticks_after_ms": NOW_MS + 1000}, "ok"),
+        (1000, {"moves": TickMoves(), "priority": 1}, "ok"),
+    ],
+)
+def test_an_edit_of_moved_ticks_must_leave_an_imminent_run_alone(
+    driver: Driver, ahead_ms: int, edit: dict[str, object], code: str
+) -> None:
+    driver.open()
+    driver.own_all()
+    driver.put(first_due_ms=NOW_MS + ahead_ms, moves=TickMoves())
+    assert driver.apply(fire(tick(NOW_MS + ahead_ms))).reply.codes == ("ok",)
+    assert driver.put(version=2, **edit).code == code
 
 
 @pytest.mark.parametrize(
