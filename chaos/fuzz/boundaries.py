@@ -49,6 +49,9 @@ def _schedules(draw: Draw) -> Iterator[Step]:
     for name, zone in (("zoned", "UTC"), ("zoneless", None)):
         yield Step(START_S, "PUT", f"/v1/calendars/{name}", {"days": [day], "tz": zone})
         yield _job(name, **_every(2, 26, 32), tz=draw.pick("Europe/Berlin", "Asia/Tokyo"), exclude_calendars=[name])
+    # Both ticks move to midnight at the start of Tuesday, the 1st of December.
+    yield _job("later", schedule=f"0 0 {draw.pick(29, 30)} 11 *", move_ticks="next", work_week=["tue", "sat"])
+    yield _job("earlier", schedule=f"0 0 {draw.pick(2, 4)} 12 *", move_ticks="previous", work_week=["tue", "sat"])
 
 
 def _misfires(draw: Draw) -> Iterator[Step]:

@@ -16,7 +16,7 @@ from chaos.fuzz.target import Call, Notification
 from chaos.history.allowances import PROMPT_S, Allowance
 from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import History, Operation
-from chaos.history.tick_oracle import ticks_of
+from chaos.history.tick_oracle import ticks_of, with_moves
 from node.base.clock import unix_ms
 
 FINAL = ("succeeded", "dead", "cancelled", "skipped")
@@ -117,14 +117,18 @@ class Revision:
         """Return the definition's ticks in a closed interval, computed without the product's schedule code."""
         if self["run_at"] is not None:
             return {at_ms for at_ms in [unix_ms(self["run_at"])] if first_ms <= at_ms <= last_ms}
+        direction, work_week = self.definition.get("move_ticks"), self.definition.get("work_week", ())
+        return with_moves(self._plain_ticks, self["tz"], direction, work_week, int(first_ms), int(last_ms))
+
+    def _plain_ticks(self, first_ms: int, last_ms: int) -> set[int]:
         if self["ends_at"] is not None:
             last_ms = min(last_ms, unix_ms(self["ends_at"]))
         expressions = [self["schedule"]] if isinstance(self["schedule"], str) else self["schedule"]
         return ticks_of(
             expressions,
             self["tz"],
-            int(first_ms),
-            int(last_ms),
+            first_ms,
+            last_ms,
             gap=self["dst_gap"],
             fold=self["dst_fold"],
             mode=self["interval_mode"],

@@ -182,6 +182,8 @@ class Definition:
     run_on: Mapping[str, str]
     target_type: str
     all_nodes: bool
+    move_ticks: str | None = None
+    work_week: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, job: Job) -> Definition:

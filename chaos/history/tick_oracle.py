@@ -5,8 +5,9 @@ It tests every minute in a range against the wall clock, and supports only the e
 
 import math
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from zoneinfo import ZoneInfo
 
 from chaos.history.events import Definition
@@ -17,6 +18,7 @@ CHANGE_MINUTES_MAX = 24 * 60
 """Upper bound on a time zone's clock change."""
 _EVERY = re.compile(r"@every (\d+)([shdw])")
 _UNITS_MS = {"s": 1000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
+_WEEKDAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _NICKNAMES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *"}
 
 
@@ -52,6 +54,39 @@ def ticks_of(
 
 def job_ticks(job: Job | Definition, from_ms: int, until_ms: int) -> set[int]:
     """Return the ticks of a recurring job in [`from_ms`, `until_ms`]."""
+    return with_moves(partial(_plain_ticks, job), job.tz, job.move_ticks, job.work_week, from_ms, until_ms)
+
+
+def with_moves(
+    plain: Callable[[int, int], set[int]],
+    tz: str,
+    direction: str | None,
+    work_week: Sequence[str],
+    from_ms: int,
+    until_ms: int,
+) -> set[int]:
+    """Return the `plain` ticks of a range, and those that `move_ticks` brings into it from other days of the week.
+
+    The workload moves ticks only in UTC, without calendars, and does not edit such a job.
+    """
+    ticks = plain(from_ms, until_ms)
+    if direction is None:
+        return ticks
+    assert tz == "UTC"
+    step_ms = _UNITS_MS["d"] if direction == "next" else -_UNITS_MS["d"]
+
+    def is_working(at_ms: int) -> bool:
+        return _WEEKDAYS[_wall(at_ms, ZoneInfo(tz)).weekday()] in (work_week or _WEEKDAYS[:5])
+
+    for days in range(1, len(_WEEKDAYS)):
+        for tick_ms in plain(from_ms - days * step_ms, until_ms - days * step_ms):
+            *passed, last = (is_working(tick_ms + day * step_ms) for day in range(days + 1))
+            if last and not any(passed):
+                ticks.add(tick_ms + days * step_ms)
+    return ticks
+
+
+def _plain_ticks(job: Job | Definition, from_ms: int, until_ms: int) -> set[int]:
     until_ms = until_ms if job.ends_at_ms is None else min(until_ms, job.ends_at_ms)
     return ticks_of(
         job.expressions,
