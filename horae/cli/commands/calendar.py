@@ -1,21 +1,33 @@
 """The `horae calendar` commands."""
 
-from typing import Any
+import datetime
+from collections.abc import Sequence
+from typing import Any, BinaryIO
 
 import click
 
 from horae.cli.support.api import call, client_options
 from horae.cli.support.completers import complete_calendars
 from horae.cli.support.connection import server_option
-from horae.cli.support.output import Json, cell, show, table
+from horae.cli.support.output import Json, cell, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
+from node.base.clock import SystemClock
+
+IMPORT_YEARS = 10
+"""Years after the present one for which an event that repeats forever is imported by default."""
+tz_option = click.option("--tz", help="Time zone of the dates. [default: each job's time zone]")
+version_option = click.option(
+    "--version",
+    type=click.IntRange(0),
+    help="Fail unless the calendar has this version. With 0, fail if it already exists.",
+)
 
 
 @click.group()
 def calendar() -> None:
     """Manage calendars of days on which jobs do not run.
 
-    A job skips its ticks on the days of every calendar that it references.
+    A job skips its ticks on the days of every calendar that it references, or moves them with --move-ticks.
 
     \b
     Example:
@@ -32,12 +44,8 @@ def calendar() -> None:
     required=True,
     help="Date (2026-12-25) or date range (2026-12-24/2027-01-01). Can be repeated.",
 )
-@click.option("--tz", help="Time zone of the dates. [default: each job's time zone]")
-@click.option(
-    "--version",
-    type=click.IntRange(0),
-    help="Fail unless the calendar has this version. With 0, fail if it already exists.",
-)
+@tz_option
+@version_option
 @client_options
 def set_calendar(
     server: str, output: str | None, name: str, days: tuple[str, ...], tz: str | None, version: int | None
@@ -50,8 +58,80 @@ def set_calendar(
     Example:
       horae calendar set holidays --day 2026-12-25 --day 2026-12-31/2027-01-01
     """
+    _save(server, output, name, days, tz, version)
+
+
+@calendar.command("import")
+@click.argument("name", shell_complete=complete_calendars)
+@click.argument("file", type=click.File("rb"))
+@click.option(
+    "--from",
+    "first",
+    type=click.DateTime(["%Y-%m-%d"]),
+    metavar="DATE",
+    help="First day to import. [default: the start of last year]",
+)
+@click.option(
+    "--until",
+    "last",
+    type=click.DateTime(["%Y-%m-%d"]),
+    metavar="DATE",
+    help=f"Last day to import. [default: the end of the year in {IMPORT_YEARS} years]",
+)
+@click.option(
+    "--match",
+    "texts",
+    multiple=True,
+    help="Import only events with this text in their title, description or categories. Can be repeated.",
+)
+@tz_option
+@version_option
+@client_options
+def import_calendar(
+    server: str,
+    output: str | None,
+    name: str,
+    file: BinaryIO,
+    first: datetime.datetime | None,
+    last: datetime.datetime | None,
+    texts: tuple[str, ...],
+    tz: str | None,
+    version: int | None,
+) -> None:
+    """Create a calendar or replace its days from an iCalendar (.ics) file, or from standard input with -.
+
+    It takes the days of all-day events, including their repetitions. Events with a time of day are left out.
+
+    \b
+    Example:
+      horae calendar import holidays holidays.ics --match 'Public holiday'
+    """
+    from horae.cli.imports.icalendar_days import InvalidCalendar, read_days  # Its libraries are slow to load.
+
+    year = datetime.datetime.fromtimestamp(SystemClock().wall_ms() / 1000, datetime.UTC).year
+    first_day = datetime.date(year - 1, 1, 1) if first is None else first.date()
+    last_day = datetime.date(year + IMPORT_YEARS, 12, 31) if last is None else last.date()
+    if last_day < first_day:
+        raise click.BadParameter(f"must not be before the first day to import, {first_day}", param_hint="--until")
+    try:
+        found = read_days(file, first_day, last_day, texts)
+    except InvalidCalendar as error:
+        raise click.ClickException(sanitize(f"{click.format_filename(file.name)}: {error}")) from None
+    _save(server, output, name, found.days, tz, version)
+    if found.timed_titles:
+        example = f"such as {found.timed_titles[0]!r}"
+        _warn(f"left out the events that have a time of day, {example} ({len(found.timed_titles)} in all)")
+
+
+def _save(server: str, output: str | None, name: str, days: Sequence[str], tz: str | None, version: int | None) -> None:
     response = call(server, lambda client: client.put_calendar(name, days, tz=tz, version=version))
     show(response, output, lambda item: f"calendar {cell(item['name'])}, version {item['version']}")
+    for warning in response.get("warnings", ()):
+        _warn(warning)
+
+
+def _warn(message: str) -> None:
+    click.echo(sanitize(f"warning: {message}"), err=True)
 
 
 @calendar.command("list")

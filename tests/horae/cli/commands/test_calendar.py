@@ -1,8 +1,11 @@
 """Tests for the `horae calendar` commands."""
 
 import json
+from pathlib import Path
 
 from tests.support.horae.cli import Horae, create
+
+SAMPLES = Path(__file__).parents[3] / "data/icalendar"
 
 
 def test_calendars_are_set_listed_shown_and_deleted(horae: Horae) -> None:
@@ -21,3 +24,16 @@ def test_calendars_are_set_listed_shown_and_deleted(horae: Horae) -> None:
     assert horae("calendar", "show", "x", "-o", "table").stdout.splitlines() == ["2026-12-25", "2026-12-31/2027-01-01"]
     assert horae("calendar", "delete", "x", "--version", "1").stderr == "deleted calendar x\n"
     horae("calendar", "show", "x", exit_code=1)
+
+
+def test_a_calendar_is_imported_and_its_warnings_are_shown(horae: Horae) -> None:
+    sample = str(SAMPLES / "outlook.ics")
+    imported = horae("calendar", "import", "x", sample, "--from", "2020-01-01", "--until", "2020-12-31")
+    assert json.loads(imported.stdout)["days"] == ["2020-11-26", "2020-12-24/2020-12-28"]
+    assert "'Payroll review'" in imported.stderr
+    assert "has run out" in imported.stderr
+    options = ("--schedule", "0 9 25 * *", "--tz", "UTC", "--url", "http://127.0.0.1:1/", "--exclude-calendar", "x")
+    assert "has run out" in horae("job", "create", "--name", "pay", *options, "--move-ticks", "next").stderr
+    assert "has run out" in horae("job", "update", "pay", "--work-week", "sun", "--work-week", "mon").stderr
+    assert json.loads(horae("job", "show", "pay").stdout)["work_week"] == ["sun", "mon"]
+    assert "--match" in horae("calendar", "import", "x", sample, "--match", "nothing", exit_code=1).stderr
