@@ -70,7 +70,7 @@ def test_job_filter_takes_a_name(site: Guarded, path: str, total: str) -> None:
     screen.see("blue, red", ".failure")
     screen.fill("Team", "red" + Keys.ENTER)
     screen.see(total, "main")
+    assert "backup" not in screen.text_of("tbody", "sync") and "job=sync" in screen.driver.current_url
     site.call("DELETE", f"/v1/jobs/{job_id}")
     screen.open(f"{path}?job=backup")
     assert "sync" not in screen.text_of("tbody", "backup")
-    assert "backup" not in screen.text_of("tbody", "sync") and "job=sync" in screen.driver.current_url

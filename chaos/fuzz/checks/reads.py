@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from math import inf
 from typing import Any
+from urllib.parse import urlencode
 
 from chaos.fuzz.definitions import SIGNING_KEY, TEAMS
 from chaos.fuzz.model import FINAL, PROMPT_MS, Finding, JobModel, Model, Token
@@ -58,6 +59,10 @@ def check_versions(model: Model, job: JobModel, get: Get) -> Iterator[Finding]:
     items = get(f"/v1/jobs/{job.job_id}/versions?limit=20")
     if items is None and (job.deleted or job.current["after_completion"] == "delete"):
         return
+    if items and job.deleted and (last := items[0]["definition"])["target"]["type"] != "task":
+        found = get(f"/v1/deleted-jobs?{urlencode({'name': last['name'], 'team': last['team']})}")
+        if found is not None and job.job_id not in [one["job_id"] for one in found]:
+            yield Finding("versions", f"job {job.name}: it has a history, but is not found by its name")
     shown = {item["version"]: item for item in items or ()}
     authors = {one.when.first_ms: one.token.name for one in model.exchanges if one.verb != "GET" and one.status < 300}
     for revision in job.revisions[-OLDER_EDITS_KEPT_MAX:]:

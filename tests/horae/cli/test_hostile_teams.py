@@ -27,7 +27,8 @@ def test_name_that_is_another_teams_id_never_selects_that_job(horae: Horae, serv
         assert victim not in horae(*command, victim, "--team", "red").stdout
     assert decoy not in [job["job_id"] for job in json.loads(horae("job", "list").stdout)["items"]]
     horae("job", "delete", victim)
-    horae("run", "dismiss", "--yes", "--job", victim, "--team", "red", exit_code=1)
+    of_decoy = horae("run", "dismiss", "--yes", "--job", victim, "--team", "red")
+    assert json.loads(of_decoy.stdout) == {"dismissed": 0} and decoy in of_decoy.stderr
     assert json.loads(horae("run", "dismiss", "--yes", "--job", victim, "--team", "blue").stdout) == {"dismissed": 1}
 
 

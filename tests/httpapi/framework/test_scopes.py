@@ -91,8 +91,8 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("GET /v1/cluster/unrunnable-jobs", "", None, 403),
     ("GET /v1/events", "", None, 200),
     ("GET /v1/events", "team={team}", None, 200),
-    ("GET /v1/deleted-jobs", "name=beat", None, 200),
-    ("GET /v1/deleted-jobs", "name=beat&team={team}", None, 403),
+    ("GET /v1/deleted-jobs", "name=gone", None, 200),
+    ("GET /v1/deleted-jobs", "name=gone&team={team}", None, 403),
     ("GET /v1/labels", "", None, 200),
     ("GET /v1/labels", "team={team}", None, 403),
     ("GET /v1/overview", "", None, 200),
@@ -203,6 +203,7 @@ async def red(backend: Backend) -> dict[str, str]:
     )
     await service.secrets.put("key", SecretRequest(value="hunter2", team=RED))
     token = await service.tokens.create(TokenRequest(name="ci", role="viewer", team=RED))
+    await service.jobs.delete(await backend.create_job(name="gone", team=RED))
     job_id = await backend.create_job(team=RED, labels={"owner": RED})
     backend.set_time(NOW_MS)  # The first renewal completes the label index.
     backend.audit_put_job("01JDAAAAAAAAAAAAAAAAAAAAAA", team=RED)

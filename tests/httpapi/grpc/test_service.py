@@ -192,6 +192,7 @@ async def test_every_method_needs_a_token_and_hides_other_teams(backend: Backend
             fields |= {"job": JOB | {"team": "billing"}} if method.name in ("CreateJob", "ReplaceJob") else {}
             names_team = not fields or "group" in fields
             fields |= {"team": "billing"} if names_team else {}
+            fields |= {"name": "beat"} if method.name == "ListDeletedJobs" else {}
             fields |= {"as_of": 1} if method.name == "DismissRuns" else {}
             fields |= {"names": ["beat"]} if method.name.startswith("Batch") else {}
             assert await rpc.start(method.name, b"\xff").code() == Code.UNAUTHENTICATED

@@ -326,7 +326,8 @@ async def test_pages_of_archived_runs_concatenate_to_the_whole_list(
 @pytest.mark.parametrize("path", [*CASES, UNRUNNABLE_PATH])
 async def test_an_invalid_cursor_is_rejected(backend: Backend, api: TestClient, path: str) -> None:
     values = (await CASES[path].fill(backend)).values if "{" in path else {}
-    response = await api.get(path.format(**values), params={"cursor": "x"})
+    required = {"name": "gone"} if path == "/v1/deleted-jobs" else {}
+    response = await api.get(path.format(**values), params={"cursor": "x"} | required)
     assert (response.status, (await response.json())["errors"][0]["path"]) == (400, "cursor")
 
 
