@@ -1,9 +1,12 @@
 """The job indexes."""
 
 import pytest
+from msgspec.structs import replace
 
 from statemachine.model.job_spec import JobSource
+from statemachine.model.targets import TaskTarget
 from statemachine.protocol.commands import DeleteJob, PauseJob, ResumeJob
+from statemachine.store.deleted_names import index_deleted, unindex_deleted
 from tests.support.statemachine.driver import NOW_MS, Driver
 
 
@@ -68,3 +71,25 @@ def test_source_index_follows_updates_and_deletes(driver: Driver) -> None:
     driver.put("A", version=2, source=JobSource(name="dkron", keys=("k",)))
     driver.apply(DeleteJob(now_ms=NOW_MS, job_id="B"))
     assert (listed("dkron"), len(driver.table("source_jobs"))) == (["A", "C"], 2)
+
+
+def test_deleted_jobs_are_found_by_name_newest_first(driver: Driver) -> None:
+    for number, (job_id, team) in enumerate({"A": "t", "B": "u", "C": "t"}.items()):
+        driver.put(job_id, name="report", team=team)
+        driver.apply(DeleteJob(now_ms=NOW_MS + number, job_id=job_id))
+    driver.put("D", name="report")
+    with driver.read_view() as view:
+        found = [[job.job_id for job in view.deleted_jobs(team, "report")] for team in ("t", None, "v")]
+        assert found == [["C", "A"], ["C", "A", "B"], []]
+        assert not list(view.deleted_jobs(None, "Report"))
+
+
+def test_finished_calls_of_tasks_are_not_indexed_by_name(driver: Driver) -> None:
+    driver.put("A", target=TaskTarget(application="shop", task="a"))
+    driver.apply(DeleteJob(now_ms=NOW_MS, job_id="A"))
+    with driver.read_view() as view:
+        [deleted] = view.deleted_jobs("t", "job A")
+    with driver.machine.begin(write=True) as state:
+        unindex_deleted(state, state.tables, finished := replace(deleted, job_id="B", is_completed=True))
+        index_deleted(state, state.tables, finished)
+    assert list(driver.table("deleted_names").values()) == [b"A"]
