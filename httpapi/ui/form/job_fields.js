@@ -5,7 +5,7 @@ import { resolve, specsOf } from "./schema.js";
 /** Fields in the section on timeout and retries. Fields that the form does not place elsewhere go to "More settings". */
 const EXECUTION = ["timeout_s", "max_retries", "delivery", "priority", "overlap_policy", "misfire_policy"];
 /** Fields in the section on the schedule, after the time zone. */
-const TIMING = ["starts_at", "ends_at", "interval_mode", "jitter_s", "exclude_calendars", "max_runs", "dst_gap", "dst_fold"];
+const TIMING = ["starts_at", "ends_at", "interval_mode", "jitter_s", "exclude_calendars", "move_ticks", "work_week", "max_runs", "dst_gap", "dst_fold"];
 
 /** Presentation that the schema does not determine. */
 const OVERRIDES = {
