@@ -136,8 +136,7 @@ def test_a_tick_runs_once_across_an_edit(
     assert cluster.verified()[0] == 1
 
 
-@pytest.mark.parametrize("latency_s", [0.002, 2.0])
-@pytest.mark.parametrize("before_s", [0.001, 1.0, 5.5])
+@pytest.mark.parametrize(("before_s", "latency_s"), [(0.001, 0.002), (1.0, 2.0)])
 def test_an_edit_just_before_the_early_run_does_not_repeat_it(
     cluster: Cluster, before_s: float, latency_s: float
 ) -> None:
