@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from executor.registry import REGISTRY
+from horae.cli.apply.diff import PROGRESS_FIELDS
 from horae.cli.job.definition import create, update
 from horae.cli.support.job_options import job_flags
 from httpapi.formats.decode import build
@@ -68,7 +69,7 @@ def openapi() -> dict[str, Any]:
 
 
 def test_definition_fields_are_the_request_fields() -> None:
-    assert {*EDITABLE_FIELDS, "runs_used", "finished", "idempotency_key"} == set(JobRequest.__struct_fields__)
+    assert {*EDITABLE_FIELDS, *PROGRESS_FIELDS, "idempotency_key"} == set(JobRequest.__struct_fields__)
 
 
 def test_every_field_is_in_the_stored_job_and_the_response() -> None:

@@ -15,7 +15,7 @@ SECRET_IN_ARGS = (
     "args contains ${secret:...}, which is sent as literal text. "
     "To send a secret, refer to it in the target, such as in a header, the body or a variable."
 )
-NOT_ENCRYPTED = "looks like a credential. It is stored unencrypted, and is not shown again."
+NOT_ENCRYPTED = "looks like a credential. It is stored unencrypted, and cannot be read back."
 CREDENTIALS_NAMED_MAX = 10
 
 

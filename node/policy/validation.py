@@ -200,7 +200,7 @@ def notify_errors(notify: Notify | None, *, allow_link_local: bool) -> Iterator[
         if texts_with_run_values({"url": notify.url}):
             yield "notify.url", "cannot contain a run value; read the run from the notification's body"
     elif notify.on and not notify.to:
-        yield "notify.url", "is required unless notify.to is set, for example https://alerts.example/horae"
+        yield "notify.url", "is required unless notify.to is set; notify is replaced whole, and inherits nothing"
     yield from _destination_errors(notify.to)
     if len(set(notify.on)) != len(notify.on):
         yield "notify.on", "lists an event twice"

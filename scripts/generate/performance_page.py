@@ -19,6 +19,10 @@ FAULTS = (*DELIVERY_ERRORS, MISSING, REFUSED, KEPT, LEASES_LOST, EXPIRED, ELECTI
 """Counts that a row shows whenever they are above 0 in any round."""
 
 P99, CREATES = "p99 {start delay p99 (s)} s", "{creates per s} per second"
+FILES = (
+    "CPU seconds of the CLI and the node: apply {apply new (CPU s)}, again {apply unchanged (CPU s)}, "
+    "pause {pause (CPU s)}, resume {resume (CPU s)}. Validating twice as many JSON lines: {validate (CPU s)}"
+)
 WORKLOADS = {
     "mission": "p99 {start delay p99, median minute (s)} s in the median minute, and "
     "{start delay p99, worst minute (s)} s in the worst. "
@@ -34,6 +38,8 @@ WORKLOADS = {
     "`horae status` {status (s)} s and `horae verify` {verify (s)} s",
     "history-pages": "{hourly job (ms)} ms for an hourly job, {daily job (ms)} ms for a daily one",
     "workers": P99,
+    "files-1k": FILES,
+    "files-10k": FILES,
 }
 COMPARISONS = {
     "realistic": P99,

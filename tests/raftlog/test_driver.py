@@ -31,6 +31,7 @@ class Script:
     """A fake node and peers that record every call from the driver in one list."""
 
     def __init__(self) -> None:
+        self.qualities: dict[str, object] = {}
         self.calls: list[Any] = []
         self.now_s = 100.0
         self.deadlines = {"node": 101.0, "peers": 102.0, "server": 103.0}

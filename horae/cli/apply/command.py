@@ -130,7 +130,7 @@ def apply(
         click.echo(NEW_TEAM.format(name), err=True)
     if has_errors():
         raise SystemExit(CommandFailed.exit_code)
-    if exit_code and any(item.kept or item.result in ("created", "updated", "pruned") for item in outcomes):
+    if exit_code and any(item.is_drift for item in outcomes):
         raise SystemExit(DRIFT_EXIT_CODE)
 
 

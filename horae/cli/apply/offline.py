@@ -53,7 +53,7 @@ def validate(output: str | None, files: tuple[str, ...], recursive: bool, team: 
     documents, errors = read_documents(files, team=team, is_recursive=recursive)
     if not recursive:
         warn_of_subfolders(files)
-    if not documents and not errors:
+    if not documents and not errors and not _is_empty_on_purpose(files, is_recursive=recursive):
         raise click.UsageError("-f: no jobs found in the input.")
     repeated, jobs = duplicates(documents), []
     misspelled = dict(misspellings(used_teams(documents), [name for _, name in declared(documents, TEAM)]))
@@ -107,3 +107,11 @@ def schema() -> None:
     from horae.cli.apply.schema import manifest_schema
 
     click.echo(manifest_schema(), nl=False)
+
+
+def _is_empty_on_purpose(files: Sequence[str], *, is_recursive: bool) -> bool:
+    """Return whether --prune would take input without documents for the removal of the last jobs."""
+    from horae.cli.apply.file_set import is_pipe
+    from horae.cli.support.manifests import read_manifests
+
+    return not any(map(is_pipe, files)) and not read_manifests(files, is_recursive=is_recursive, may_be_empty=False)[1]

@@ -27,6 +27,8 @@ from horae_sdk import AsyncClient, Refused, models
 from httpapi.formats.job_definition import Change
 from node.interface.errors import Invalid
 
+POSITION = "previous_success_due_at"
+
 type Key = tuple[str, str]
 """A job's team and name."""
 
@@ -85,11 +87,14 @@ class Planner:
 
     def update_plan(self, given: DesiredJob, file: str, current: models.JobResponse) -> Plan:
         """Raises Invalid."""
+        _check_position_is_not_lost(given, current)
         owned = with_owner(given, file, current, self.files, adopts=self.adopts)
         differences = diff_job(owned, current)
         desired = without_repeated_state(owned, current)
         kept = [] if desired is owned else [change for change in differences if change.path in PAUSE_PATHS]
         changes = [change for change in differences if change not in kept]
+        if given.state is None and current["paused_at"] is not None:
+            kept = [Change(path="state", old="paused")]
         recorded = with_remembered_state(desired, given, current)
         chain = update_chain(desired, current, changes)
         steps = list(chain.steps)
@@ -119,6 +124,13 @@ class Planner:
         return replace(
             desired, state="paused", pause_reason=former["pause_reason"], paused_until=former["paused_until"]
         )
+
+
+def _check_position_is_not_lost(given: DesiredJob, current: models.JobResponse) -> None:
+    """Raise Invalid if an export meets a job that would start from 1970, because an update sets no position."""
+    if POSITION in given.request and not current.get(POSITION):
+        message = "applies only to a new job, and this one has no position yet; delete it first, or remove this field"
+        raise Invalid.of_field(POSITION, message)
 
 
 def _keys_of(desired: DesiredJob) -> Collection[Key]:

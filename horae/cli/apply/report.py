@@ -70,6 +70,10 @@ def _lines(outcomes: Sequence[ApplyResult], counts: Mapping[str, int], *, is_dry
 
 def _kept_line(change: Change) -> str:
     """Describe a pause or a resume that the manifest does not undo, because its `state` has not changed."""
+    from httpapi.formats.job_definition import MISSING
+
+    if change.new is MISSING:
+        return "state is paused, and the file has none. To resume the job, write `state: active`"
     command = "resume" if change.new == "active" else "pause"
     difference = f"{change.path} is {change.old or 'not set'}, but the file says {change.new or 'nothing'}"
     return f"{difference}. It stays so until `horae job {command}`, or until the file's state changes"

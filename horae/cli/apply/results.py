@@ -10,7 +10,7 @@ from horae.cli.apply.writes import errors_of
 from horae.cli.support.manifests import Document
 from horae.cli.support.output import Json
 from horae_sdk import NoQuorum, Refused
-from httpapi.formats.job_definition import Change
+from httpapi.formats.job_definition import MISSING, Change
 from node.interface.errors import FieldError, Invalid
 
 Result = Literal["created", "updated", "unchanged", "completed", "skipped", "pruned", "refused"]
@@ -37,6 +37,11 @@ class ApplyResult:
     effective: bool = True
     effects: Json = field(default_factory=dict)
     warnings: Sequence[str] = ()
+
+    @property
+    def is_drift(self) -> bool:
+        """Whether the cluster differed from the files. A file without `state` allows either."""
+        return self.result in ("created", "updated", "pruned") or any(one.new is not MISSING for one in self.kept)
 
 
 class Results(dict[int, ApplyResult]):

@@ -11,7 +11,6 @@ from horae.cli.support.completers import complete_calendars
 from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
-from node.base.clock import SystemClock
 
 IMPORT_YEARS = 10
 """Years after the present one for which an event that repeats forever is imported by default."""
@@ -107,6 +106,7 @@ def import_calendar(
       horae calendar import holidays holidays.ics --match 'Public holiday'
     """
     from horae.cli.imports.icalendar_days import InvalidCalendar, read_days  # Its libraries are slow to load.
+    from node.base.clock import SystemClock
 
     year = datetime.datetime.fromtimestamp(SystemClock().wall_ms() / 1000, datetime.UTC).year
     first_day = datetime.date(year - 1, 1, 1) if first is None else first.date()

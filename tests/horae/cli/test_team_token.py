@@ -49,7 +49,7 @@ def test_apply_finds_and_prunes_the_teams_jobs(horae: Horae, server: Server, tmp
 
     assert apply("a", "b") == ["created", "created"]
     assert apply("a") == ["unchanged", "pruned"]
-    assert apply() == [], "pruning a team that the files do not mention needs --team"
+    assert apply() == ["pruned"]
 
 
 def test_a_team_with_a_token_is_no_misspelling(horae: Horae, server: Server) -> None:

@@ -33,7 +33,7 @@ RED_JOB = JOB | {"name": "other", "team": RED}
 CASES: list[tuple[str, str, Any, int]] = [
     ("POST /v1/jobs", "", RED_JOB, 403),
     ("POST /v1/jobs:validate", "", RED_JOB, 403),
-    ("POST /v1/changes", "", {"changes": [{"operation": "delete_job", "name": "beat", "team": RED}]}, 200),
+    ("POST /v1/changes", "", {"changes": [{"operation": "pause_job", "name": "beat", "team": RED}]}, 200),
     ("POST /v1/changes:validate", "", {"changes": [{"operation": "delete_job", "name": "beat"}]}, 200),
     ("POST /v1/jobs:batch", "", RED_JOB, 200),
     ("PUT /v1/jobs:batch", "", RED_JOB | {"name": "beat"}, 200),

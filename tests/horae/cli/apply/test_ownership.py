@@ -216,3 +216,28 @@ def test_the_cluster_equals_a_tree_of_files_after_random_edits(
             apply(horae, tree.root)
         assert cluster() == tree.expected()
         drift(horae, tree.root, exit_code=0)
+
+
+def test_a_pause_is_shown_but_is_no_drift_without_state(horae: Horae, tmp_path: Path) -> None:
+    write(tmp_path / "a.yaml", {"name": "a", "state": "paused"})
+    apply(horae, tmp_path)
+    write(tmp_path / "a.yaml", {"name": "a"})
+    assert "write `state: active`" in apply(horae, tmp_path)
+    assert "state is paused" in drift(horae, tmp_path, exit_code=0)
+
+
+def test_a_position_that_cannot_be_applied_is_not_dropped(horae: Horae, tmp_path: Path) -> None:
+    write(tmp_path / "a.yaml", {"name": "a"} | INCREMENTAL)
+    apply(horae, tmp_path)
+    write(tmp_path / "a.yaml", {"name": "a", "previous_success_due_at": rfc3339(NOW_MS)} | INCREMENTAL)
+    assert "delete it first" in apply(horae, tmp_path, exit_code=1)
+    horae("job", "delete", "a")
+    apply(horae, tmp_path)
+    drift(horae, tmp_path, exit_code=0)
+
+
+def test_validate_accepts_the_empty_list_that_prunes_the_last_jobs(horae: Horae, tmp_path: Path) -> None:
+    (tmp_path / "a.yaml").write_text("")
+    horae("job", "validate", "-f", str(tmp_path), exit_code=2)
+    write(tmp_path / "a.yaml")
+    horae("job", "validate", "-f", str(tmp_path))

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 from click.testing import CliRunner
 
 from executor.process.allow_list import parse_users
@@ -91,10 +92,10 @@ def folder() -> Iterator[Path]:
 
 
 def imported(crontab: str) -> list[dict[str, Any]]:
-    arguments = ["crontab", "import", "-", "--system", "--tz", "UTC", "--dry-run", "--server", "http://127.0.0.1:1"]
+    arguments = ["crontab", "import", "-", "--system", "--tz", "UTC", "-o", "yaml"]
     result = CliRunner().invoke(main, arguments, input=crontab)
     assert result.exit_code == 0, result.output
-    return [item["job"] for item in json.loads(result.stdout)["items"]]
+    return list(yaml.safe_load_all(result.stdout))
 
 
 def take_records(folder: Path) -> dict[str, Any]:
