@@ -53,6 +53,7 @@ _ASCII_LOWER = str.maketrans(string.ascii_uppercase, string.ascii_lowercase)
 _LABEL = r"(?<![\w-])(?:(?i:bearer|basic|token|bot|oauth|ssws|[a-z-]{0,16}key) |[\w-]++[=:])"
 _REFERENCE = re.compile(rf"(?:{_LABEL})?\$\{{(?:secret|run):[\w.-]++\}}")
 """A reference with its label, as in `Bearer ${secret:NAME}`."""
+_SCHEME = re.compile(r"\A(?i:bearer|basic|token) ")
 _SHELL_EXPANSION = re.compile(r"(?:\w++ )?(?:\$[A-Z_][A-Z0-9_]*+\Z|\$[({]|`)")
 
 Keys = tuple[str | int, ...]
@@ -146,6 +147,12 @@ def with_texts(value: Any, texts: Mapping[Keys, str]) -> Any:
     for key, inner in below.items():
         copy[key] = with_texts(copy[key], inner)
     return copy
+
+
+def credentials_in(target: Mapping[str, Any]) -> list[str]:
+    """Return a target's credentials, and each without its scheme, such as `Bearer`."""
+    found = [text.value[slice(*span)] for text in texts_of(target) for span in credential_spans(text.value, text.name)]
+    return list(dict.fromkeys(form for one in found for form in (one, _SCHEME.sub("", one))))
 
 
 def masked_target(target: Mapping[str, Any], mask: str) -> dict[str, Any]:

@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from executor.base import watchdog
+from executor.base.credentials import credentials_in
 from executor.base.interface import Assignment, Executor, PreparingExecutor, Remote
 from executor.base.run_values import RunValues
 from node.base.access_keys import completion_token
@@ -300,8 +301,9 @@ class AttemptBuilder:
     def _define(self, job: Job, run_id: str, run_values: RunValues | None = None) -> Definition:
         target = msgspec.to_builtins(job.target)
         size_bytes = DEFINITION_OVERHEAD_BYTES + 2 * len(encode(job))
+        needs_secrets = b"${" in _pack(target) or bool(credentials_in(target))
         definition = Definition(
-            job=job, target=target, needs_secrets=b"${" in _pack(target), run_values=run_values, size_bytes=size_bytes
+            job=job, target=target, needs_secrets=needs_secrets, run_values=run_values, size_bytes=size_bytes
         )
         if definition.kind in CALL_TYPES:
             definition.destination = sys.intern(job.target.canonical_destination() or "")

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, Protocol
 from weakref import WeakValueDictionary
 
+from executor.base.credentials import credentials_in
 from executor.base.interface import Outcome
 from executor.base.masking import Masks, SecretValue, masked_paced
 from executor.base.run_values import RunValues
@@ -32,7 +33,7 @@ class ResolvedTarget:
     target: Mapping[str, Any] = field(repr=False)
     names: tuple[str, ...] = ()
     masks: Masks
-    """Its `values` are those of the secrets in `names`."""
+    """Its `values` are those of the secrets in `names`, and then the literal credentials."""
 
     @property
     def values(self) -> tuple[str, ...]:
@@ -67,7 +68,8 @@ def resolve_target(
         return values[name].text
 
     expanded = expand(target, cached, run)
-    return ResolvedTarget(target=expanded, names=tuple(values), masks=Masks.of(one.text for one in values.values()))
+    masks = Masks.of([*(one.text for one in values.values()), *credentials_in(target)])
+    return ResolvedTarget(target=expanded, names=tuple(values), masks=masks)
 
 
 class CachedSecrets:
@@ -96,7 +98,7 @@ class CachedSecrets:
                 )
             except SecretMissing:
                 return False
-        return texts == resolved.masks.values
+        return texts == resolved.masks.values[: len(texts)]
 
     def _value(self, team: str, name: str) -> SecretValue:
         if (team, name) not in self._values:

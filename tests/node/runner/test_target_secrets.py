@@ -246,6 +246,13 @@ async def test_http_failure_detail_is_masked(node: LiveNode, sink: Sink, respons
     assert b"hunter2" not in b"".join(node.log.commands)
 
 
+@pytest.mark.parametrize("headers", [{"Authorization": "Bearer hunter2-pw"}, {"X-Api-Key": "hunter2-pw"}])
+async def test_a_literal_credential_is_masked_too(node: LiveNode, sink: Sink, headers: dict[str, str]) -> None:
+    sink.response_args = {"status": 500, "reason": "no hunter2-pw here"}
+    run = await node.wait_for_run(await start_run(node, HttpTarget(url=sink.url, headers=headers)), RunState.DEAD)
+    assert (run.attempts[0].detail or "").endswith("*** here")
+
+
 SENT_WITH_SECRETS = [
     {"body": '{"key": "${secret:key}"}'},
     {"body": "a", "headers": {"Content-Type": "text/x; key=${secret:key}"}},
