@@ -54,16 +54,7 @@ def with_timeline(view: ReadView, job: Job, old: Job) -> Job:
     first_ms = timeline_of(job).ticks.next(max(cursor_ms - 1, start_ms))
     if stored_ms <= edit_ms and stored_ms != old.run_at_ms:
         first_ms = min(first_ms or stored_ms, stored_ms)  # It stays a tick, even if the zone's rules have changed.
-    if stored_ms == TIME_MS_MAX and _has_used_up_max_runs(view, job):
-        first_ms = None
     return replace(job, first_due_ms=first_ms)
-
-
-def _has_used_up_max_runs(view: ReadView, job: Job) -> bool:
-    """Return whether `max_runs` allows no further tick, whatever becomes of the job's unfinished runs."""
-    if not view.tick_index().is_used_up(job):
-        return False
-    return not any(map(_may_refund, islice(view.stored_runs_of_job(job.job_id), RUNS_READ_MAX)))
 
 
 def calendar_edit(view: ReadView, old: Job, now_ms: int) -> PutJob:
