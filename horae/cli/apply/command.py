@@ -90,8 +90,7 @@ def apply(
     # Unlike --team, the token's team does not widen --prune to a team that the files no longer mention.
     default_team = team or own_team(server)
     documents, read_errors = read_documents(files, team=default_team, is_recursive=recursive, may_be_empty=not prune)
-    if not recursive:
-        warn_of_subfolders(files)
+    warn_of_unread_files(files, is_recursive=recursive)
     if not documents and not read_errors and not prune:
         raise click.UsageError("-f: no jobs found in the input.")
     elsewhere = _jobs_in_subfolders(files, default_team, read_errors) if prune and not recursive else set()
@@ -149,10 +148,15 @@ def _check_options(prune: bool, labels: Sequence[str], source: str | None, *, ye
         raise click.UsageError("--prune needs confirmation, but input is not interactive. Pass --yes or --dry-run.")
 
 
-def warn_of_subfolders(files: Sequence[str]) -> None:
-    """Say if there are manifests that only -R would read, so that a check that missed them does not look complete."""
+def warn_of_unread_files(files: Sequence[str], *, is_recursive: bool) -> None:
+    """Say if manifests were left out, so that a check that missed them does not look complete."""
     from horae.cli.support.manifests import ManifestError, files_in_subfolders
+    from horae.cli.support.manifests.files import linked_folders
 
+    if is_recursive:
+        for link in linked_folders(files):
+            click.echo(f"warning: did not read {sanitize(link)}, a link to a folder. Pass it with -f.", err=True)
+        return
     with suppress(ManifestError):  # An unreadable folder matters only to the commands that read it.
         if unread := files_in_subfolders(files):
             more = f" and {len(unread) - 1} more" if len(unread) > 1 else ""

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
@@ -17,10 +18,13 @@ from horae.cli.apply.teams import check_teams
 from horae.cli.apply.writes import TRIES_MAX, VERSION_CONFLICT, DryRun, with_finished_hint, write_chains
 from horae.cli.support.changes import StepResult, rejection_of
 from horae.cli.support.effects import effects_of
-from horae.cli.support.manifests import STANDARD_INPUT, Document
+from horae.cli.support.manifests import STANDARD_INPUT, Document, ManifestError
 from horae.cli.support.output import PROGRESS_MIN_ITEMS, progress
-from horae_sdk import AsyncClient, NoQuorum, Refused
+from horae_sdk import AsyncClient, NoQuorum, Refused, models
 from node.interface.errors import Invalid
+
+NAMES_LOOKED_UP_MAX = 50
+"""With more new jobs, it takes fewer requests to list all jobs of the files."""
 
 
 @dataclass
@@ -40,6 +44,7 @@ class Applier:
         self._planner = Planner(files=self.files, adopts=self.adopts)
         self._manifests: dict[int, DesiredJob] = {}
         self._resources: list[int] = []
+        self._knows_leftovers = False
         self._plans: dict[int, Plan] = {}
 
     async def read(self, client: AsyncClient) -> None:
@@ -61,12 +66,33 @@ class Applier:
         self, client: AsyncClient, elsewhere: Collection[Key | None], labels: Sequence[str]
     ) -> Leftovers:
         """Return the jobs that have left the files and are not defined `elsewhere`. Raises ManifestError."""
-        jobs = [job for name in self.files.names async for job in client.all_jobs(source=name)]
+        jobs = await self._listed(client)
         self._planner.jobs |= {(job["team"], job["name"]): job for job in jobs}
+        return self._leftovers(jobs, elsewhere, labels)
+
+    async def _find_predecessors(self, client: AsyncClient) -> None:
+        """Find the jobs that new ones replace in another team. Without --prune, nothing else needs the leftovers."""
+        await self._planner.look_up(client, self._manifests.values())
+        new = [desired for desired in self._manifests.values() if self._planner.jobs[desired.key] is None]
+        names = {name for desired in new for name in (desired.key[1], desired.renamed_from) if name}
+        if len(names) > NAMES_LOOKED_UP_MAX:
+            jobs = await self._listed(client)
+        else:
+            jobs = [job for name in sorted(names) for job in await self._listed(client, name)]
+        with suppress(ManifestError):
+            self._leftovers(jobs, (), ())
+
+    async def _listed(self, client: AsyncClient, name: str | None = None) -> list[models.JobResponse]:
+        return [job for source in self.files.names async for job in client.all_jobs(source=source, name=name)]
+
+    def _leftovers(
+        self, jobs: Sequence[models.JobResponse], elsewhere: Collection[Key | None], labels: Sequence[str]
+    ) -> Leftovers:
         defined = {*job_keys(self.documents), *elsewhere}
         found = find_leftovers(jobs, self.files, self.documents, defined=defined, team=self.team, labels=labels)
         counts = Counter(job["name"] for job in found.doomed)
         self._planner.leaving = {job["name"]: job for job in found.doomed if counts[job["name"]] == 1}
+        self._knows_leftovers = True
         return found
 
     async def run(self, client: AsyncClient, dry_run: DryRun | None) -> None:
@@ -75,6 +101,8 @@ class Applier:
         for number in (*self._resources, *self._manifests):
             self.results.pop(number, None)
         await apply_resources(client, self._resources, self.results, dry_run)
+        if not self._knows_leftovers:
+            await self._find_predecessors(client)
         waiting = list(self._manifests)
         with progress("validating" if dry_run else "applying", len(waiting), min_total=PROGRESS_MIN_ITEMS) as advance:
             for _ in range(TRIES_MAX):
@@ -137,6 +165,7 @@ class Applier:
         # Only the server can see that a credential has changed.
         has_changed = plan.result == "unchanged" and not plan.only_remembers and version != before["version"]
         result = "updated" if has_changed else plan.result
+        former = self._planner.predecessor(self._manifests[number])
         self.results.record(
             number,
             result,
@@ -147,6 +176,7 @@ class Applier:
             effective=response.get("effective", True),
             effects=effects_of(response) if result == "updated" else {},
             warnings=response.get("warnings", ()),
+            replaces=None if former is None or result != "created" else f"{former['team']}/{former['name']}",
         )
 
     def former_sources(self) -> Counter[str | None]:

@@ -8,19 +8,18 @@ because a copy of a job has the same record.
 import os
 import re
 import socket
-import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cache, cached_property
 from pathlib import Path
 from typing import Any
 
-from horae.cli.support.manifests import STANDARD_INPUT, file_path, manifest_files
+from horae.cli.apply import git
+from horae.cli.support.manifests import STANDARD_INPUT, ManifestError, file_path, manifest_files
 
 PREFIX = "files:"
 ANONYMOUS = PREFIX + STANDARD_INPUT
 """The source of input from a pipe that has no name."""
-GIT_TIMEOUT_S = 10
 _REMOTE = re.compile(r"(?:\w[\w+.-]*://)?(?:.*@)?(?P<host>[^:/]+)(?::\d+/|:/?|/)(?P<path>[^?#]*).*")
 
 type Record = dict[str, Any]
@@ -84,6 +83,25 @@ class FileSet:
                 return True
         return False
 
+    @cached_property
+    def _not_checked_out(self) -> set[Path]:
+        roots = {git.root_of(place.path) for place in self._places}
+        return {path for root in roots if root is not None for path in git.not_checked_out(root)}
+
+    def is_left_out(self, record: Record) -> bool:
+        """Return whether a record's file is missing only from this checkout, and may still be in the repository."""
+        missing = (path for _, path in self._paths_of(record) if not os.path.lexists(path))
+        return any(not self._not_checked_out.isdisjoint((path, *path.parents)) for path in missing)
+
+    def check_is_whole(self, records: Iterable[Record]) -> None:
+        """Raise ManifestError if a named set was applied from a folder above, whose other files would seem deleted."""
+        if self._name is None:
+            return
+        keys, root = {record["keys"][0] for record in records}, self._places[0].root
+        best = max((root, *root.parents), key=lambda folder: sum(os.path.lexists(folder / key) for key in keys))
+        if best != root:
+            raise ManifestError(f"--source {self._name} was applied from {best}; pass -f for that whole directory")
+
     def abandoned_in(self, record: Record) -> Path | None:
         """Return what is left of the folder of a deleted file that was beside or below an argument.
 
@@ -123,21 +141,11 @@ def _host_source() -> str:
 
 def _identify(folder: Path) -> tuple[str, Path]:
     """Return the source name and the root of a folder's git repository, or else of this machine."""
-    root = next((path for path in (folder, *folder.parents) if os.path.lexists(path / ".git")), None)
+    root = git.root_of(folder)
     if root is None:
         return _host_source(), Path("/")
-    remote = (_remote_of(root) or str(root)).removeprefix("file://").rstrip("/").removesuffix(".git").rstrip("/")
+    remote = (git.origin_of(root) or str(root)).removeprefix("file://").rstrip("/").removesuffix(".git").rstrip("/")
     # SSH and HTTPS give the same name. The user part is dropped, because in CI it often holds a token.
     if not remote.startswith(("/", ".")) and (found := _REMOTE.fullmatch(remote)):
         return f"{PREFIX}{found['host']}/{found['path']}".lower(), root
     return f"{_host_source()}:{os.path.normpath(root / remote)}", root
-
-
-def _remote_of(root: Path) -> str:
-    """Return the URL of a repository's `origin`, or "" if it has none or git is not installed."""
-    # In CI, the checkout often belongs to another user.
-    command = ["git", "-C", str(root), "-c", f"safe.directory={root}", "config", "--get", "remote.origin.url"]
-    try:
-        return subprocess.run(command, capture_output=True, timeout=GIT_TIMEOUT_S).stdout.decode().strip()
-    except OSError, subprocess.TimeoutExpired, UnicodeDecodeError:
-        return ""

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.apply.command import file_options, warn_of_subfolders
+from horae.cli.apply.command import file_options, warn_of_unread_files
 from horae.cli.apply.report import error_line
 from horae.cli.support.api import CommandFailed
 from horae.cli.support.output import Json, output_option, sanitize, show
@@ -51,8 +51,7 @@ def validate(output: str | None, files: tuple[str, ...], recursive: bool, team: 
 
     pin_tzdata()
     documents, errors = read_documents(files, team=team, is_recursive=recursive)
-    if not recursive:
-        warn_of_subfolders(files)
+    warn_of_unread_files(files, is_recursive=recursive)
     if not documents and not errors and not _is_empty_on_purpose(files, is_recursive=recursive):
         raise click.UsageError("-f: no jobs found in the input.")
     repeated, jobs = duplicates(documents), []

@@ -29,6 +29,12 @@ def is_original(job: Json) -> bool:
     return record is not None and list(record["keys"][1:]) == [f"{job['team']}/{job['name']}"]
 
 
+def is_export(manifest: DesiredJob) -> bool:
+    """Return whether a manifest was exported from a job that a file owns, and is still for that job."""
+    record = file_of(manifest.definition["source"])
+    return record is not None and record["name"] != ANONYMOUS and list(record["keys"][1:]) == ["/".join(manifest.key)]
+
+
 def with_owner(desired: DesiredJob, file: str, current: Json | None, files: FileSet, *, adopts: bool) -> DesiredJob:
     """Return the manifest in `file` with the source that its job should have. Raises Invalid.
 
@@ -45,6 +51,8 @@ def with_owner(desired: DesiredJob, file: str, current: Json | None, files: File
     elif (record := file_of(stored)) is None:
         # An importer's manifest names the job that it made, so it owns that job even without adopting others.
         record = own if adopts or (origin and own["name"] != ANONYMOUS) else None
+    elif is_export(desired) and not adopts:
+        pass  # The job stays with its file.
     elif files.is_part_of(record, file):
         message = f"was applied as {record['keys'][0]}; pass -f for the whole directory that --source names"
         raise Invalid.of_field("name", message)
@@ -55,7 +63,7 @@ def with_owner(desired: DesiredJob, file: str, current: Json | None, files: File
 
 def _first_record(desired: DesiredJob, own: Record, *, adopts: bool) -> Record | None:
     given = desired.definition["source"]
-    if (exported := file_of(given)) and not adopts and exported["name"] != own["name"]:
+    if (exported := file_of(given)) and not adopts and (is_export(desired) or exported["name"] != own["name"]):
         return exported
     # A pipe has no identity, but the cluster remembers a completed job only if it had a source.
     needs_source = given is None and desired.definition["after_completion"] != "keep"

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 
 from horae.cli.apply.diff import DesiredJob, diff_job, progress_of
 from horae.cli.apply.file_set import FileSet
-from horae.cli.apply.ownership import with_owner, with_remembered_state, without_repeated_state
+from horae.cli.apply.ownership import is_export, with_owner, with_remembered_state, without_repeated_state
 from horae.cli.apply.results import Result
 from horae.cli.apply.writes import (
     PAUSE_PATHS,
@@ -15,6 +15,7 @@ from horae.cli.apply.writes import (
     can_complete,
     check_no_placeholders,
     create_chain,
+    is_half_created,
     remaining_work,
     update_chain,
     update_step,
@@ -23,6 +24,7 @@ from horae.cli.apply.writes import (
 )
 from horae.cli.support.api import FORBIDDEN
 from horae.cli.support.changes import rejection_of
+from horae.cli.support.output import Json
 from horae_sdk import AsyncClient, Refused, models
 from httpapi.formats.job_definition import Change
 from node.interface.errors import Invalid
@@ -91,11 +93,14 @@ class Planner:
         owned = with_owner(given, file, current, self.files, adopts=self.adopts)
         differences = diff_job(owned, current)
         desired = without_repeated_state(owned, current)
+        if is_half_created(current) and (inherited := self._with_former_pause(owned, given)) is not owned:
+            owned = desired = inherited
+            differences = diff_job(owned, current)
         kept = [] if desired is owned else [change for change in differences if change.path in PAUSE_PATHS]
         changes = [change for change in differences if change not in kept]
-        if given.state is None and current["paused_at"] is not None:
+        if owned.state is None and current["paused_at"] is not None:
             kept = [Change(path="state", old="paused")]
-        recorded = with_remembered_state(desired, given, current)
+        recorded = self._with_remembered_state(desired, given, current)
         chain = update_chain(desired, current, changes)
         steps = list(chain.steps)
         ends_with_update = bool(steps) and steps[-1]["operation"] == "update_job"
@@ -114,16 +119,26 @@ class Planner:
 
     def new_job(self, given: DesiredJob, file: str) -> DesiredJob:
         """Return the manifest of a new job with its source, and with the progress of a job that it replaces."""
-        desired = with_remembered_state(with_owner(given, file, None, self.files, adopts=self.adopts), given, None)
-        former = self.leaving.get(given.key[1])
-        if former is None:
+        owned = with_owner(given, file, None, self.files, adopts=self.adopts)
+        desired = self._with_remembered_state(owned, given, None)
+        if former := self.predecessor(given):
+            desired = replace(desired, request=progress_of(former) | desired.request)
+        return self._with_former_pause(desired, given)
+
+    def predecessor(self, given: DesiredJob) -> models.JobResponse | None:
+        """Return the job of another team that has left the files, and has the name or former name of this one."""
+        return self.leaving.get(given.renamed_from or "") or self.leaving.get(given.key[1])
+
+    def _with_former_pause(self, desired: DesiredJob, given: DesiredJob) -> DesiredJob:
+        former = self.predecessor(given)
+        if former is None or former["paused_at"] is None or without_repeated_state(given, former).state == "active":
             return desired
-        desired = replace(desired, request=progress_of(former) | desired.request)
-        if former["paused_at"] is None or without_repeated_state(given, former).state == "active":
-            return desired
-        return replace(
-            desired, state="paused", pause_reason=former["pause_reason"], paused_until=former["paused_until"]
-        )
+        reason, until = former["pause_reason"], former.get("paused_until")
+        return replace(desired, state="paused", pause_reason=reason, paused_until=until)
+
+    def _with_remembered_state(self, desired: DesiredJob, given: DesiredJob, current: Json | None) -> DesiredJob:
+        """An export is a copy, so its `state` says nothing about the file that owns the job."""
+        return desired if is_export(given) and not self.adopts else with_remembered_state(desired, given, current)
 
 
 def _check_position_is_not_lost(given: DesiredJob, current: models.JobResponse) -> None:

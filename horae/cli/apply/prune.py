@@ -47,6 +47,8 @@ def find_leftovers(
     for document in documents if missing else ():
         if kind_of(document) == JOB and (key := key_of(document)):
             namesakes[key[1]].append(document)
+    if missing:
+        files.check_is_whole(filter(None, (file_of(job["source"]) for job in jobs)))
     found = Leftovers()
     for job in missing:
         record = file_of(job["source"])
@@ -55,7 +57,11 @@ def find_leftovers(
         folder = None if is_owned else files.abandoned_in(record)
         if not (is_owned or folder):
             continue
-        if not is_original(job):
+        if files.is_left_out(record):
+            if is_owned:
+                note = f"is not pruned or compared, because {record['keys'][0]} is not checked out"
+                found.notes.append(f"{job['team']}/{job['name']} {note}.")
+        elif not is_original(job):
             note = "is not pruned, because it was copied or renamed outside these files"
             found.notes.append(f"{job['team']}/{job['name']} {note}.")
         elif team not in (None, job["team"]):
@@ -85,9 +91,10 @@ def _refused(job: models.JobResponse, message: str) -> ApplyResult:
 def reject_mistyped_renames(results: Results, doomed: Sequence[models.JobResponse]) -> None:
     """Reject each new job whose `renamed_from` matches no job, if the job that it means may be about to be pruned."""
     first_of_team = {job["team"]: job["name"] for job in reversed(doomed)}
+    moving = {job["name"] for job in doomed}
     for number, item in list(results.items()):
         former = item.result == "created" and results.documents[number].body.get("renamed_from")
-        if former and (name := first_of_team.get(item.team or "")):
+        if former and former not in moving and (name := first_of_team.get(item.team or "")):
             message = f"there is no job {former}, and {name} would be pruned; correct the name, or remove this field"
             results.refuse(number, Invalid.of_field("renamed_from", message))
 

@@ -37,7 +37,7 @@ def report(
     show(result, output, lambda _: "\n".join(_lines(outcomes, counts, is_dry_run=is_dry_run)))
     for item in outcomes:
         if item.document is not None and item.result in ("created", "updated"):
-            show_warnings(item.document.body, f"{item.team}/{item.name}", {"warnings": item.warnings})
+            show_warnings(item.document.body, _name(item), {"warnings": item.warnings})
     for message in messages:
         click.echo(f"{click.style('rejected', fg='red')} {sanitize(message)}", err=True)
 
@@ -55,17 +55,24 @@ def _lines(outcomes: Sequence[ApplyResult], counts: Mapping[str, int], *, is_dry
         colored = click.style(word, fg=RESULT_COLORS[item.result]) if item.result in RESULT_COLORS else word
         later = "" if item.effective else " (not effective yet: a run may still start in the next few seconds)"
         later += format_effects(item.effects)
+        later += f" (continues {sanitize(item.replaces)}, which --prune deletes)" if item.replaces else ""
         later += f" ({COMPLETED})" if item.result == "completed" else ""
         later += f" ({SKIPPED})" if item.result == "skipped" else ""
         kind = "" if item.kind == "Job" else f"{item.kind.lower()} "
-        yield f"{colored} {kind}{sanitize('/'.join(filter(None, (item.team, item.name))))}{later}"
+        yield f"{colored} {kind}{sanitize(_name(item))}{later}"
         # If only the source changed, no edit of the files explains the update. Nor does one show what a team loses.
         if is_dry_run or item.kind == "Team" or all(change.path.startswith("source") for change in item.changes):
             yield from format_diff(item.changes)
+        else:
+            yield from format_diff([change for change in item.changes if change.path == "state"])
         if item.kept:
             yield click.style(f"  ! {_kept_line(item.kept[0])}", fg="yellow")
     shown = {name: count for name, count in counts.items() if count or name not in OMITTED_IF_ZERO}
     yield summary_line(shown, is_dry_run=is_dry_run)
+
+
+def _name(item: ApplyResult) -> str:
+    return "/".join(filter(None, (item.team, item.name)))
 
 
 def _kept_line(change: Change) -> str:
@@ -117,6 +124,8 @@ def _as_json(item: ApplyResult) -> Json:
     if item.document is not None:
         result |= {"file": item.document.file, "document": item.document.place}
     result["changes"] = changes_as_json(item.changes)
+    if item.replaces:
+        result["replaces"] = item.replaces
     result["kept"] = changes_as_json(item.kept)
     result["errors"] = [{"path": error.path, "message": error.message} for error in item.errors]
     return result

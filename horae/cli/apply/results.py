@@ -37,6 +37,8 @@ class ApplyResult:
     effective: bool = True
     effects: Json = field(default_factory=dict)
     warnings: Sequence[str] = ()
+    replaces: str | None = None
+    """The job of another team whose progress and pause a new job has taken over. Only --prune deletes it."""
 
     @property
     def is_drift(self) -> bool:

@@ -26,7 +26,7 @@ from horae.cli.support.effects import effects_of
 from horae.cli.support.output import Json
 from horae_sdk import AsyncClient, Refused, models
 from httpapi.formats.job_definition import Change
-from node.base.clock import SystemClock
+from node.base.clock import SystemClock, unix_ms
 from node.cron.schedule import compile_schedule
 from node.interface.errors import FieldError, Invalid
 
@@ -190,6 +190,11 @@ def _create_steps(desired: DesiredJob) -> Iterator[Step]:
         yield _pause_step(desired, job)
     if is_delayed:
         yield update_step(desired, job)
+
+
+def is_half_created(job: Json) -> bool:
+    """Return whether the steps that create a paused job were interrupted."""
+    return any(job[name] and unix_ms(job[name]) == unix_ms(FAR_FUTURE) for name in ("starts_at", "run_at"))
 
 
 def validation_chain(desired: DesiredJob) -> Chain:

@@ -38,6 +38,15 @@ def files_in_subfolders(places: Sequence[str]) -> list[str]:
     return sorted(every - read)
 
 
+def linked_folders(places: Sequence[str]) -> list[str]:
+    """Return the links to folders in the directories among `places`. They are never read."""
+    found = []
+    for folder, subfolders, _ in (step for place in places for step in os.walk(place)):
+        subfolders[:] = sorted(name for name in subfolders if not name.startswith("."))
+        found += [str(Path(folder, name)) for name in subfolders if Path(folder, name).is_symlink()]
+    return found
+
+
 def file_path(file: str) -> str | None:
     """Return the absolute path of an input, or None for a pipe.
 

@@ -3,6 +3,7 @@
 import json
 import random
 import shutil
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -241,3 +242,93 @@ def test_validate_accepts_the_empty_list_that_prunes_the_last_jobs(horae: Horae,
     horae("job", "validate", "-f", str(tmp_path), exit_code=2)
     write(tmp_path / "a.yaml")
     horae("job", "validate", "-f", str(tmp_path))
+
+
+@pytest.mark.parametrize("way", ["interrupted", "renamed", "in two steps"])
+def test_every_way_to_another_team_keeps_the_position_and_pause(
+    horae: Horae, server: Server, tmp_path: Path, way: str
+) -> None:
+    errors = [Unavailable()]
+
+    async def unreliable(original: Any, changes: Any) -> Any:
+        return [errors.pop()] if errors else await original(changes)
+
+    write(tmp_path / "a.yaml", {"name": "a", "team": "red"} | INCREMENTAL)
+    apply(horae, tmp_path)
+    server.backend.finish(server.backend.fire(server.backend.jobs()[0].job_id))
+    horae("job", "pause", "a", "--reason", "incident")
+    name = {"name": "b", "renamed_from": "a"} if way == "renamed" else {"name": "a"}
+    write(tmp_path / "a.yaml", name | {"team": "blue"} | INCREMENTAL)
+    if way == "interrupted":
+        server.backend.intercept("jobs.change_many", unreliable)
+        apply(horae, tmp_path, exit_code=3)
+    elif way == "in two steps":
+        assert "continues red/a" in horae("job", "apply", "-f", str(tmp_path), "-o", "table").stdout
+    apply(horae, tmp_path)
+    job = shown_job(horae, name["name"])
+    assert (job["team"], job["pause_reason"], job["starts_at"]) == ("blue", "incident", None)
+    assert job["previous_success_due_at"] == rfc3339(NOW_MS + TICK_MS)
+
+
+def test_a_namesake_in_another_team_inherits_no_pause(horae: Horae, server: Server, tmp_path: Path) -> None:
+    write(tmp_path / "a.yaml", {"name": "a", "team": "red", "state": "paused"}, {"name": "a", "team": "blue"})
+    apply(horae, tmp_path)
+    write(tmp_path / "a.yaml", {"name": "a", "team": "blue"})
+    apply(horae, tmp_path)
+    assert [job.paused_ms for job in server.backend.jobs()] == [None]
+
+
+@pytest.mark.parametrize("is_recreated", [False, True])
+def test_an_export_changes_neither_the_owner_nor_its_last_state(
+    horae: Horae, server: Server, tmp_path: Path, is_recreated: bool
+) -> None:
+    git(tmp_path, "init")
+    write(tmp_path / "jobs/a.yaml", {"name": "a", "state": "active"})
+    apply(horae, tmp_path / "jobs")
+    horae("job", "pause", "a")
+    (tmp_path / "export.yaml").write_text(horae("job", "export", "a").stdout)
+    if is_recreated:
+        horae("job", "delete", "a")
+    horae("job", "apply", "-f", str(tmp_path / "export.yaml"))
+    assert "state is paused" in apply(horae, tmp_path / "jobs")
+    horae("job", "apply", "-f", str(tmp_path / "export.yaml"))
+    write(tmp_path / "jobs/a.yaml")
+    apply(horae, tmp_path / "jobs")
+    assert names(server) == []
+
+
+def test_a_subfolder_of_a_named_set_prunes_nothing(horae: Horae, server: Server, tmp_path: Path) -> None:
+    write(tmp_path / "top.yaml", {"name": "top"})
+    write(tmp_path / "x/x.yaml", {"name": "x"})
+    apply(horae, tmp_path, flags=("--source", "s"))
+    write(tmp_path / "x/x.yaml", {"name": "x2"})
+    assert f"applied from {tmp_path};" in apply(horae, tmp_path / "x", flags=("--source", "s"), exit_code=1)
+    assert names(server) == ["default/top", "default/x"]
+
+
+def git(folder: Path, *arguments: str) -> None:
+    subprocess.run(["git", "-C", folder, *arguments], check=True, capture_output=True)
+
+
+@pytest.mark.parametrize("kind", ["sparse", "submodule"])
+def test_a_file_that_is_not_checked_out_is_not_deleted(horae: Horae, server: Server, tmp_path: Path, kind: str) -> None:
+    git(tmp_path, "init")
+    for name in "ab":
+        write(tmp_path / f"jobs/{name}/jobs.yaml", {"name": name})
+    apply(horae, tmp_path / "jobs")
+    if kind == "sparse":
+        git(tmp_path, "add", ".")
+        git(tmp_path, "update-index", "--skip-worktree", "jobs/b/jobs.yaml")
+    else:
+        git(tmp_path, "update-index", "--add", "--cacheinfo", f"160000,{'1' * 40},jobs/b")
+    shutil.rmtree(tmp_path / "jobs/b")
+    assert "jobs/b/jobs.yaml is not checked out" in apply(horae, tmp_path / "jobs")
+    apply(horae, tmp_path / "jobs/a")
+    assert names(server) == ["default/a", "default/b"]
+
+
+def test_a_linked_folder_is_named_as_unread(horae: Horae, tmp_path: Path) -> None:
+    write(tmp_path / "jobs/a.yaml", {"name": "a"})
+    write(tmp_path / "shared/b.yaml", {"name": "b"})
+    (tmp_path / "jobs/sub").symlink_to("../shared")
+    assert "jobs/sub, a link to a folder" in apply(horae, tmp_path / "jobs")

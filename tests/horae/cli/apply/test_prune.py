@@ -262,10 +262,9 @@ def test_jobs_in_subfolders_are_kept_without_recursion(
     assert names(server) == "a b c d"
 
 
-def test_an_export_in_another_folder_reports_the_new_source(horae: Horae, jobs: Path) -> None:
-    export = jobs.parent / "export.yaml"
-    export.write_text(horae("job", "export", "c").stdout)
-    assert "source.keys" in horae("job", "apply", "-f", str(export), "-o", "table").stdout
+def test_a_job_in_another_file_reports_the_new_source(horae: Horae, jobs: Path) -> None:
+    moved = (jobs / "two.yaml").rename(jobs / "moved.yaml")
+    assert "source.keys" in horae("job", "apply", "-f", str(moved), "-o", "table").stdout
     assert horae("job", "history", "c", "-o", "table").stdout.splitlines()[1].split()[-1] == "source"
 
 
