@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.job.bulk import BulkOperation
 from horae.cli.job.selection import Selection, selection_options
 from horae.cli.support.api import call, client_options, find_job
 from horae.cli.support.effects import format_effects, warn_not_effective
@@ -59,6 +58,7 @@ def pause(server: str, output: str | None, selection: Selection, dry_run: bool, 
       horae job pause -l db=orders,env=prod --dry-run
       horae job pause --all --team billing
     """
+    from horae.cli.job.bulk import BulkOperation
 
     def is_needed(job: Json) -> bool:
         until, current = options["until"], job.get("paused_until")
@@ -98,6 +98,8 @@ def resume(server: str, output: str | None, selection: Selection, dry_run: bool,
       horae job resume nightly-report --from paused_at
       horae job resume -l db=orders,env=prod
     """
+    from horae.cli.job.bulk import BulkOperation
+
     if _is_bulk(selection, options, is_dry_run=dry_run):
         BulkOperation(
             result="resumed",
@@ -152,6 +154,8 @@ def delete(
       horae job delete nightly-report
       horae job delete -l env=staging --team billing --yes
     """
+    from horae.cli.job.bulk import BulkOperation
+
     if _is_bulk(selection, {"version": version}, is_dry_run=dry_run):
         question = None if yes else "Delete"
         operation = BulkOperation(result="deleted", operation="delete_job", question=question, requires_version=True)

@@ -145,7 +145,7 @@ def test_a_call_that_is_not_replaced_is_found(monkeypatch: pytest.MonkeyPatch, n
 
 
 def test_a_dry_run_that_misses_a_rejection_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.dry_run._Jobs.create", AsyncMock())
+    monkeypatch.setattr("node.service.dry_run._Jobs.create_many", AsyncMock(return_value=[{}]))
     job = '{"name": "a", "target": {"type": "noop"}, "schedule": "@every 1s", "exclude_calendars": ["none"]}'
     assert [finding.check for finding in run_scenario(parse_scenario(f"4 POST /v1/jobs {job}"))] == ["dry-run"]
 

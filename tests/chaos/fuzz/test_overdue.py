@@ -85,5 +85,5 @@ def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, scenario: str, na
 
 def test_a_resume_that_skips_a_single_time_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     assert run_scenario(parse_scenario(ONE_OFF)) == []
-    monkeypatch.setattr("node.service.jobs.resume_point", skip_the_single_time)
+    monkeypatch.setattr("node.service.state_changes.resume_point", skip_the_single_time)
     assert "dropped_runs_have_a_cause" in {finding.check for finding in run_scenario(parse_scenario(ONE_OFF))}

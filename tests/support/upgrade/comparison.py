@@ -7,6 +7,7 @@ from typing import Any
 from bench.harness.api import Json
 from bench.harness.jobs import FINAL
 from node.base.clock import unix_ms
+from node.interface.placeholders import masked_webhook
 from tests.support.upgrade.reopening import Reopened
 
 RUN_IDENTITY = ("run_id", "job_id", "team", "kind", "due_at")
@@ -53,6 +54,8 @@ def differences(old: Any, new: Any, place: str) -> Iterator[str]:
             return
         for index, (old_item, new_item) in enumerate(zip(old, new, strict=True)):
             yield from differences(old_item, new_item, f"{place}[{index}]")
+    elif isinstance(old, str) and place.endswith(".notify.url") and new == masked_webhook(old):
+        pass  # The placeholder has a fingerprint of the whole URL.
     elif old != new:
         yield f"{place}: was {old!r:.200}, is {new!r:.200}"
 
