@@ -177,7 +177,12 @@ JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {
     "run_on": _one_of({"host": "n1"}, {"host": "n3"}, {"host": "missing"}, {"host": "w1"}, {"pool": "gpu"}),
     "all_nodes": _one_of(True, True, True, False),
     "source": _one_of(
-        {"name": "crontab:n1:/etc/crontab", "keys": ["a"], "digests": {"name": "2"}},
+        {
+            "name": "crontab:n1:/etc/crontab",
+            "keys": ["a"],
+            "digests": {"name": "2"},
+            "file": {"name": "files:shop", "keys": ["jobs.yaml"], "digests": {"state": "active"}},
+        },
         {"name": "dkron", "keys": ["a", "b"], "digests": {"tz": "1"}},
     ),
     "notify": _notify,

@@ -27,7 +27,8 @@ _RULES = (
     ("GET /v1/cluster/findings", "viewer", True),
     (r"GET /(metrics|v1/cluster/.*)", "viewer", False),
     (r"GET .*|POST /v1/(jobs|changes):(validate|batchGet)", "viewer", True),
-    (r"POST /v1/jobs/.*:rollback", "editor", True),
+    ("POST /v1/changes", "operator", True),
+    (r"POST /v1/(jobs/.*:rollback|applications/.*:purge)", "editor", True),
     (r"POST /v1/(jobs/|runs|backfills|groups|applications).*:\w+", "operator", True),
     (r"\w+ /v1/(jobs|groups|applications|secrets|notifications).*", "editor", True),
     (r"\w+ /v1/calendars/.*", "editor", False),
@@ -38,6 +39,8 @@ derived from the routes, because those are under test."""
 _TEAM = re.compile(r'(?:"team": ?"|team=|/v1/teams/)(\w+)')
 _INVALID = (400, 422)
 """A request is parsed before its team is checked."""
+_CHECKED_BY_ITEM = ("/v1/jobs:batch", "/v1/changes", "/v1/changes:validate")
+"""Requests whose items are refused one by one, in a response with status 200."""
 _UNKNOWN_ID = "0" * 26
 
 
@@ -111,7 +114,7 @@ def _refusals(model: Model, token: Token, verb: str, path: str, body: Any, at_ms
         return (401,)
     if not _has_role(token, role):
         return (403,)
-    if token.team is None or path in ("/v1/jobs:batch", "/v1/changes:validate"):  # The client checks each item.
+    if token.team is None or path in _CHECKED_BY_ITEM:
         return ()
     if not is_for_teams:
         return (403, *_INVALID)

@@ -18,11 +18,18 @@ def check_tasks(send: Send, random: Random) -> Iterator[Finding]:
     limit = random.randint(1, 3)
     send("PUT", PATH, {"team": TEAM, "release": "1", "tasks": [{"name": "work", "max_concurrent": limit}]})
     scripts = [[*random.choices(("failed", "timed_out", "interrupted", "lost"), k=2), "succeeded"] for _ in range(KEYS)]
+    send("POST", f"{PATH}/tasks/work:pause", {"team": TEAM})
     for key, script in enumerate(scripts):
-        job = {"run_in": 0, "target": {"type": "task", "application": "fuzzed", "task": "work"}, "args": key}
+        target = {"type": "task", "application": "fuzzed", "task": "work", "queue": "bulk"}
+        job = {"run_in": 0, "target": target, "args": key}
         retries = {"max_retries": script.count("failed") + script.count("timed_out"), "backoff_base_s": 0}
         send("PUT", f"/v1/jobs/fuzzed.work.{key}?team={TEAM}", job | retries)
+    poll = {"team": TEAM, "worker": "early", "tasks": ["work"], "sequence": 1, "wait_s": 1, "capacity": KEYS}
+    if runs := send("POST", f"{PATH}:poll", poll)["runs"]:
+        yield Finding("tasks", f"a paused task handed out {runs}")
+    send("POST", f"{PATH}/tasks/work:resume", {"team": TEAM})
     yield from _work(send, random, scripts, limit)
+    send("POST", f"{PATH}/tasks/work:purge", {"team": TEAM})  # It must leave the finished runs alone.
     for key, script in enumerate(scripts):
         run = send("GET", f"{PATH}/tasks/work/status?key={key}&team={TEAM}", None)["run"]
         if script or run.get("result") != key:

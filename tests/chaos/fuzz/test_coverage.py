@@ -32,6 +32,9 @@ NOT_GENERATED = {
     "DELETE /v1/cluster/alarms": "needs a replica that differs from the others, but the fuzzer's nodes share one",
     "POST /v1/cluster:accept-time": "moves cluster time away from the true time, by which every checker judges",
     "POST /v1/tokens:revoke": "the fuzzer's model has no token owners; test_token_owners.py sends it",
+    "join token": "it admits another process, which the fuzzer lacks; the tests of `cluster join` use it",
+    "join token of a team": "a join token has no team",
+    "POST /v1/changes": "the fuzzer sends its dry run, which shares the code; routes/test_changes.py sends it",
     "GET /v1/workers:connect": "needs a WebSocket; the fuzzer's workers enter behind it, and live workers use it",
 }
 """Features that never succeed in the fuzzer, and why. It still checks that they refuse the wrong tokens."""
