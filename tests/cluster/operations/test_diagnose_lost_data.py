@@ -13,15 +13,17 @@ __all__ = ["site"]
 
 async def only_cause(site: Site, **variables: str) -> list[Any]:
     """Wait until doctor's only root cause is `data_missing` and names all three nodes. Return the findings."""
-    doctor = f"horae doctor --server {','.join(map(site.url, THREE))} || test $? = 3"
+    doctor = f"horae doctor --server {','.join(map(site.url, THREE))}"
 
     async def poll() -> list[Any] | None:
-        findings: list[Any] = json.loads(await site.run(doctor, **variables))["findings"]
+        findings: list[Any] = json.loads(await site.run(f"{doctor} || true", **variables))["findings"]
         roots = [one for one in findings if one["caused_by"] is None]
-        is_complete = "n3" in roots[0]["message"] or site.url(THREE[-1]) in roots[0]["message"]
+        is_complete = any("n3" in one["message"] or site.url(THREE[-1]) in one["message"] for one in roots)
         return findings if [one["code"] for one in roots] == ["data_missing"] and is_complete else None
 
-    return await until("data_missing is the only root cause", poll, WAIT_S)
+    findings = await until("data_missing is the only root cause", poll, WAIT_S)
+    await site.run(f"{doctor} || test $? = 3", **variables)
+    return findings
 
 
 @pytest.mark.long
