@@ -827,10 +827,10 @@ def job_view(view: ReadView, job: Job) -> JobView:
     is_finished = False
     try:
         tick_ms = next_tick_to_run(view, job)
-        cursor_ms = view.first_unrecorded_ms(job.job_id) if tick_ms is None or job.max_runs else None
-        if cursor_ms is not None and (tick_ms or cursor_ms) >= cursor_ms and view.tick_index().is_used_up(job):
-            tick_ms = cursor_ms = None  # An edit has set the cursor again, but Fire will stop there.
-        is_finished = tick_ms is None and cursor_ms is None
+        if _is_stopped_by_max_runs(view, job, tick_ms):
+            tick_ms, is_finished = None, True
+        else:
+            is_finished = tick_ms is None and view.first_unrecorded_ms(job.job_id) is None
         next_ms = None if tick_ms is None else due_ms_of(job, tick_ms)
     except Exception as error:  # One broken job must not fail every list that contains it.
         contain("schedule", f"job {job.job_id}", error)
@@ -849,6 +849,14 @@ def job_view(view: ReadView, job: Job) -> JobView:
         finished=is_finished,
         previous_success_ms=view.previous_success_ms(job),
     )
+
+
+def _is_stopped_by_max_runs(view: ReadView, job: Job, tick_ms: int | None) -> bool:
+    """Return whether Fire will stop before the job's next tick. An edit gives even such a job a cursor."""
+    if job.max_runs is None or not view.tick_index().is_used_up(job):
+        return False
+    cursor_ms = view.first_unrecorded_ms(job.job_id)
+    return cursor_ms is not None and (tick_ms is None or tick_ms >= cursor_ms)
 
 
 def _versions(view: ReadView, job_id: str) -> Sequence[Job]:
