@@ -44,6 +44,7 @@ def test_wheel_contains_every_module_and_dashboard_file(wheel: Path) -> None:
     sources = [path for package in packages for path in package.rglob("*.py")]
     sources += [path for path in (ROOT / "httpapi/ui").rglob("*") if path.is_file()]
     sources += [*ROOT.glob("*/py.typed"), ROOT / "sdk/horae_sdk/py.typed", ROOT / "httpapi/grpc/horae.proto"]
+    sources.append(ROOT / "horae/cli/cluster/install/horae.service")
     with zipfile.ZipFile(wheel) as archive:
         packaged = {name for name in archive.namelist() if ".dist-info/" not in name}
     assert packaged == {

@@ -88,6 +88,15 @@ def test_a_job_from_elsewhere_starts_at_its_position(job: History) -> None:
     assert [job.finish(job.tick(), FAILED), job.finish(job.tick()), job.finish(job.tick())] == [-60, -60, 2]
 
 
+def test_the_position_can_be_read_unless_each_node_has_its_own(job: History) -> None:
+    job.put()
+    job.finish(job.tick())
+    with job.driver.reader.read_view() as view:
+        stored = view.job("A")
+        assert view.previous_success_ms(stored) == ms(1)
+        assert view.previous_success_ms(replace(stored, all_nodes=True)) is None
+
+
 def test_a_position_is_not_stored_for_a_job_that_does_not_use_it(job: History) -> None:
     job.version = 1
     job.apply(replace(put_job(first_due_ms=ms(1)), previous_success_ms=ms(-60)))
