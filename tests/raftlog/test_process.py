@@ -45,7 +45,9 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LogCluster]:
 
 async def test_a_read_that_times_out_names_a_hung_raft_process(cluster: LogCluster) -> None:
     client = cluster.clients["n1"]
+    await client.read_index()  # A node that is still starting writes to its disk, which delays a signal.
     cluster.stop("n1")
+    await asyncio.to_thread(os.waitid, os.P_PID, client.process_id, os.WSTOPPED | os.WNOWAIT)
     with pytest.raises(LogOverloaded, match="Raft process"):
         await client.read_index(timeout_s=HUNG_S + 0.5)
     cluster.resume("n1")
