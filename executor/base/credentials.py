@@ -1,4 +1,4 @@
-"""What counts as a credential in a target. Everything that shows a job or a request uses this definition.
+"""The definition of a credential in a target, for everything that shows a job or a request.
 
 A credential is the literal value of a name such as `Authorization` or `PGPASSWORD`, wherever the pair is written, the
 password of a URL, or the token of a well-known webhook. A reference to a secret is not one.
@@ -27,7 +27,7 @@ _WORDS = (
     *("signature", "functions-key", "key(?<=[?&]key)(?==)"),
 )
 _NAME_END = r"[\w-]{0,32}+(?<!file)(?<!path)(?<!dir)(?<!url)(?<!name)(?<![_-]id)(?<![_-]stdin)"
-"""What may follow the word in a name. A name such as TOKEN_FILE only says where the credential is."""
+"""The allowed ending of a credential's name. A name such as TOKEN_FILE only says where the credential is."""
 _NAME = f"(?:{'|'.join(_WORDS)}){_NAME_END}"
 _VALUE = r"""(?:"((?:[^"\\\n]|\\.)++)|'([^'\n]++)|([^\s&;"']++))"""
 _CREDENTIAL_NAME = re.compile(rf"{_NAME}\Z")

@@ -137,7 +137,8 @@ def _groups(changes: Sequence[ChangeRequest]) -> Iterator[list[ChangeRequest]]:
         size_max = 1 if change.operation in SINGLE_OPERATIONS else CREATED_JOBS_MAX
         if group and (change.operation != group[0].operation or len(group) >= size_max or own & names):
             yield group
-            group, names = [], set()
+            group = []
+            names = set()
         group.append(change)
         names |= own
     if group:

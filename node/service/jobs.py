@@ -828,7 +828,8 @@ def job_view(view: ReadView, job: Job) -> JobView:
     try:
         tick_ms = next_tick_to_run(view, job)
         if _is_stopped_by_max_runs(view, job, tick_ms):
-            tick_ms, is_finished = None, True
+            tick_ms = None
+            is_finished = True
         else:
             is_finished = tick_ms is None and view.first_unrecorded_ms(job.job_id) is None
         next_ms = None if tick_ms is None else due_ms_of(job, tick_ms)

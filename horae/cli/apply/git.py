@@ -1,4 +1,4 @@
-"""What git knows about the checkout that holds manifests. Without git, it knows nothing."""
+"""Queries about the git checkout that holds manifests. They return nothing if git is not installed."""
 
 import os
 import subprocess

@@ -37,7 +37,7 @@ type Key = tuple[str, str]
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Plan:
-    """What applying one manifest does. `result` and `changes` are what to report if the chain is accepted."""
+    """The writes for one manifest. `result` and `changes` are reported if the chain is accepted."""
 
     chain: Chain
     result: Result

@@ -10,7 +10,7 @@ import click
 Cell = str | int | float | None
 
 _FORMULA_START = re.compile(r"(?:\A|(?<=[;\t\r\n]))(?=[\s\"]*[=+\-@\uff1d\uff0b\uff0d\uff20])")
-"""Where a formula could start. A spreadsheet that expects semicolons or tabs also splits a quoted cell at them."""
+"""Possible starts of a formula. A spreadsheet that expects semicolons or tabs also splits a quoted cell at them."""
 _CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 
 

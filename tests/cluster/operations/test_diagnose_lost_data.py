@@ -1,4 +1,4 @@
-"""What an operator is told about empty data directories, on nodes that `init` and `join` installed."""
+"""The diagnosis of empty data directories, on nodes that `init` and `join` installed."""
 
 import json
 from typing import Any

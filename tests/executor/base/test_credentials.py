@@ -1,4 +1,4 @@
-"""What counts as a credential in a target."""
+"""The definition of a credential in a target."""
 
 from typing import Any
 
