@@ -92,4 +92,5 @@ async def test_a_retry_after_date_needs_no_date_header(http: HttpExecutor) -> No
 
     async with serving_raw(handle) as url:
         outcome = await run(http, assignment(url, method="GET"))
-    assert outcome.retry_after_s is not None and 570 < outcome.retry_after_s < 600
+    # uvloop's clock counts whole milliseconds, so a quick request can take no time at all.
+    assert outcome.retry_after_s is not None and 570 < outcome.retry_after_s <= 600
