@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
-from statemachine.access.audit import audited, note_action
+from statemachine.access.audit import audited, note_action, store_audit_entries
 from statemachine.access.secrets import delete_secret, put_secret, reencrypt_secrets
 from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token, use_join_token
@@ -86,6 +86,7 @@ from statemachine.tasks.poll import poll_tasks
 # Not the decoder's message: it may differ between library versions, and replies are part of the state.
 _MALFORMED = encode_reply(c.PlainReply(code="malformed", detail=c.ERROR_CODES["malformed"]))
 _OK = encode_reply(OK)
+_FAILED = c.PlainReply(code="internal_error")
 _UPGRADE_REQUIRED = encode_reply(c.PlainReply(code="upgrade_required"))
 _REJECTED_IN_QUARANTINE = frozenset({c.PutJob, c.PauseJob, c.ResumeJob, c.RunNow, c.StartBackfill, c.Redrive})
 
@@ -353,7 +354,7 @@ def apply_to_overlay(overlay: Transaction, proposer: str, data: bytes) -> bytes:
 
 
 def _apply_commands(ctx: ApplyContext, commands: Sequence[c.Command | bytes]) -> list[bytes]:
-    replies = [command if isinstance(command, bytes) else _execute(ctx, command) for command in commands]
+    replies = _execute_all(ctx, commands)
     _maintain(ctx, roll_up_excess)
     _dispatch(ctx)
     return replies
@@ -372,13 +373,17 @@ def _recover_command(recovery: Recovery, command: c.Command) -> bytes:
     recovery.proposer_ms = command.now_ms
     inner = _decode(command.command) if isinstance(command, c.Audited) else None
     named = inner if isinstance(inner, c.Command) else command
-    reply = recovery.run(str(named.__struct_config__.tag), partial(_execute, command=command))
-    if reply is not None:
-        return reply
-    failed = c.PlainReply(code="internal_error")
+    replies = recovery.run(str(named.__struct_config__.tag), partial(_execute_all, commands=[command]))
+    if replies is not None:
+        return replies[0]
     if isinstance(command, c.Audited):
-        recovery.run("audit", partial(audited, command=command, handle=lambda *_: failed))
-    return encode_reply(failed)
+        recovery.run("audit", partial(_audit_failure, command=command))
+    return encode_reply(_FAILED)
+
+
+def _audit_failure(ctx: ApplyContext, command: c.Audited) -> None:
+    audited(ctx, command, lambda *_: _FAILED)
+    store_audit_entries(ctx)
 
 
 def _decode(data: bytes) -> c.Command | bytes:
@@ -389,6 +394,12 @@ def _decode(data: bytes) -> c.Command | bytes:
         return decode_command(data)
     except Undecodable:
         return _MALFORMED
+
+
+def _execute_all(ctx: ApplyContext, commands: Sequence[c.Command | bytes]) -> list[bytes]:
+    replies = [command if isinstance(command, bytes) else _execute(ctx, command) for command in commands]
+    store_audit_entries(ctx)
+    return replies
 
 
 def _execute(ctx: ApplyContext, command: c.Command) -> bytes:

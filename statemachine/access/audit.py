@@ -41,8 +41,18 @@ class _Subject(NamedTuple):
     version: int | None = None
 
 
-_Action = tuple[str, str | None, str | None, int | None, int | None, str]
-"""One action to record: its subject's `about`, name, team, version before and version after, and the reply's code."""
+class _Action(NamedTuple):
+    """What a command did to its subject. `code` is that of its reply."""
+
+    about: str
+    name: str | None
+    team: str | None
+    version_before: int | None
+    version_after: int | None
+    code: str
+
+
+_Described = c.AuditedCommand | c.NoteAction
 
 
 def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
@@ -65,13 +75,21 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
     ctx.caller = None
     if isinstance(inner, c.CreateJobs) and isinstance(reply, c.CreateJobsReply) and reply.replies:
         pairs = zip(inner.creates, reply.replies, strict=True)
-        if actions := [_create_action(create, one) for create, one in pairs if not is_call(create.job)]:
-            _append(ctx, command, "put_job", actions)
+        _record(ctx, command, "put_job", [_create_action(put, one) for put, one in pairs if not is_call(put.job)])
     elif not is_routine:
         verb = inner.verb if isinstance(inner, c.NoteAction) else str(type(inner).__struct_config__.tag)
-        about, version = _created_id(reply) or before.about[:NAME_LENGTH_MAX], _subject(ctx, inner).version
-        _append(ctx, command, verb, [(about, before.name, before.team, before.version, version, reply.code)])
+        about, version = _created_id(reply) or before.about, _subject(ctx, inner).version
+        _record(ctx, command, verb, [_Action(about, before.name, before.team, before.version, version, reply.code)])
     return reply
+
+
+def store_audit_entries(ctx: ApplyContext) -> None:
+    """Write the entries of the commands so far. Doing that once for all of them costs a fraction."""
+    entries, ctx.audit_entries = ctx.audit_entries, []
+    if entries:
+        keys = [U64.pack(entry.number) for entry in entries]
+        ctx.transaction.insert_all(keys, encode_all(entries), db=ctx.tables.audit)
+        retain(ctx, entries)
 
 
 def _is_routine(ctx: ApplyContext, command: c.Command) -> bool:
@@ -96,13 +114,13 @@ def _is_call(ctx: ApplyContext, job_id: str) -> bool:
 
 def _create_action(create: c.PutJob, reply: c.JobReply) -> _Action:
     job = create.job
-    about = reply.job_id or job.job_id[:NAME_LENGTH_MAX]
-    return about, job.name, job.team, None, 1 if reply.code == "ok" else None, reply.code
+    version = 1 if reply.code == "ok" else None
+    return _Action(reply.job_id or job.job_id, job.name, job.team, None, version, reply.code)
 
 
-def _append(ctx: ApplyContext, command: c.Audited, verb: str, actions: Sequence[_Action]) -> None:
-    now_ms, first = ctx.now_ms, _next_number(ctx)
-    entries = [
+def _record(ctx: ApplyContext, command: c.Audited, verb: str, actions: Sequence[_Action]) -> None:
+    now_ms = ctx.now_ms
+    ctx.audit_entries += [
         AuditEntry(
             number=number,
             at_ms=now_ms,
@@ -110,20 +128,17 @@ def _append(ctx: ApplyContext, command: c.Audited, verb: str, actions: Sequence[
             caller=command.caller,
             address=command.address,
             verb=verb,
-            about=about,
             # Rejected commands are logged too, and their names can be of any length.
-            name=name and name[:NAME_LENGTH_MAX],
-            team=owner and owner[:NAME_LENGTH_MAX],
-            version_before=before,
-            version_after=after,
-            code=code,
+            about=action.about[:NAME_LENGTH_MAX],
+            name=action.name and action.name[:NAME_LENGTH_MAX],
+            team=action.team and action.team[:NAME_LENGTH_MAX],
+            version_before=action.version_before,
+            version_after=action.version_after,
+            code=action.code,
             caller_team=command.caller_team,
         )
-        for number, (about, name, owner, before, after, code) in enumerate(actions, first)
+        for number, action in enumerate(actions, _next_number(ctx))
     ]
-    keys = list(map(U64.pack, range(first, first + len(actions))))
-    ctx.transaction.insert_all(keys, encode_all(entries), db=ctx.tables.audit)
-    retain(ctx, entries)
 
 
 def note_action(ctx: ApplyContext, command: c.NoteAction) -> c.PlainReply:
@@ -139,7 +154,7 @@ def _created_id(reply: c.Reply) -> str | None:
 
 
 def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
-    if not isinstance(command, c.AuditedCommand | c.NoteAction):
+    if not isinstance(command, _Described):
         return _Subject()
     match command:
         case c.PutJob():
@@ -232,5 +247,7 @@ def _secret(ctx: ApplyContext, team: str, name: str) -> _Subject:
 
 
 def _next_number(ctx: ApplyContext) -> int:
+    if ctx.audit_entries:
+        return ctx.audit_entries[-1].number + 1
     cursor = ctx.transaction.cursor(db=ctx.tables.audit)
     return int(U64.unpack(cursor.key())[0]) + 1 if cursor.last() else 1

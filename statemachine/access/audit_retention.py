@@ -5,9 +5,9 @@ entries of each day are removed only by age. The rest are the series' *overflow*
 is shared between series, so a flood can remove only entries of its own kind that came after the day's allowance.
 """
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Sequence
-from itertools import islice
+from itertools import groupby, islice
 
 import msgspec
 
@@ -49,17 +49,21 @@ _decode_series = decoder_of(AuditSeries)
 
 
 def retain(ctx: ApplyContext, entries: Sequence[AuditEntry]) -> None:
-    """Account for the stored entries of one command, and remove a few old ones for each. The newest always stays."""
-    # The entries of a command differ only in their subject and their result.
-    by_result: defaultdict[bool, list[AuditEntry]] = defaultdict(list)
-    for entry in entries:
-        by_result[entry.code == "ok"].append(entry)
-    for alike in by_result.values():
-        _add_to_series(ctx, alike)
+    """Account for newly stored entries, and remove a few old ones for each. The newest always stays."""
+    for _, alike in groupby(entries, _kind):
+        _add_to_series(ctx, list(alike))
+    cutoff_ms = ctx.age_cutoff_ms(AUDIT_KEPT_MS, entries[-1].at_ms)
     for _ in range(AUDIT_PRUNE_MAX * len(entries)):
-        if not _is_expired(ctx, oldest := _oldest(ctx)):
+        oldest = _oldest(ctx)
+        if oldest.at_ms > cutoff_ms:
             break
         _expire(ctx, oldest)
+
+
+def _kind(entry: AuditEntry) -> tuple[object, ...]:
+    """Return all that decides an entry's series and its allowance there."""
+    operation = entry.verb, entry.version_before is None, entry.code == "ok"
+    return entry.caller_id, entry.caller_team, operation, entry.at_ms // DAY_MS
 
 
 def _series_key(entry: AuditEntry) -> bytes:
@@ -104,10 +108,6 @@ def _oldest(ctx: ApplyContext) -> AuditEntry:
     cursor = ctx.transaction.cursor(db=ctx.tables.audit)
     cursor.first()
     return decode_audit_entry(cursor.value())
-
-
-def _is_expired(ctx: ApplyContext, entry: AuditEntry) -> bool:
-    return entry.at_ms <= ctx.age_cutoff_ms(AUDIT_KEPT_MS)
 
 
 def _expire(ctx: ApplyContext, entry: AuditEntry) -> None:

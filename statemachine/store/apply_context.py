@@ -14,6 +14,7 @@ from statemachine.model.grace import grace_ms
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import BULK_RUNS_MAX, CLOCK_SKEW_MAX_MS, OUTAGE_MIN_MS, ROWS_PER_RUN, RUN_WEIGHT_BYTES
 from statemachine.model.records import (
+    AuditEntry,
     BucketOwner,
     ClaimCounts,
     Counters,
@@ -100,6 +101,8 @@ class ApplyContext:
         """Id of the job or run being processed. If an exception is raised now, that job is quarantined."""
         self.caller: str | None = None
         """The name of the token whose command is being applied, if it is audited."""
+        self.audit_entries: list[AuditEntry] = []
+        """The entries that `store_audit_entries` has yet to write (access/audit.py)."""
         self.items = 0
         """Batch items processed so far: the work that a rollback discards."""
         self.deferred: list[Step] | None = None
@@ -114,11 +117,10 @@ class ApplyContext:
         """The lowest and highest of the clock readings and the stored clock, when they were last read."""
         self.scheduling = read_scheduling(transaction, tables)
         self.events: list[Event] = []
-        self.waiting = WaitingQueue(transaction, tables)
+        self.waiting, self.workers = WaitingQueue(transaction, tables), Workers(transaction, tables)
         self.usage, self.targets = Usage(transaction, tables), Targets(transaction, tables)
         self.reachability, self.destinations = Reachability(transaction, tables), Destinations(transaction, tables)
         self.groups, self.tasks = Groups(transaction, tables), Tasks(transaction, tables)
-        self.workers = Workers(transaction, tables)
         self._teams: dict[str, Team | None] = {}
         self.freed: set[str] = set()
         """The scopes (`keys.overlap_scope`) whose parked runs may have become unblocked (runs/overlap/promotion.py)."""

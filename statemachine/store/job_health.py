@@ -98,8 +98,9 @@ def clear_late(ctx: ApplyContext, job: Job) -> None:
 
 def reindex_health(ctx: ApplyContext, before: Job, after: Job) -> None:
     """Update the index after a job was paused, resumed, quarantined or released."""
-    old, new = (read_health(ctx.transaction, ctx.tables, job) for job in (before, after))
-    index_health(ctx, [(after, old, new)])
+    is_late = ctx.transaction.get(after.job_id.encode(), db=ctx.tables.late_jobs) is not None
+    stats = read_stats(ctx.transaction, ctx.tables, after.job_id)
+    index_health(ctx, [(after, health_of(before, stats, is_late=is_late), health_of(after, stats, is_late=is_late))])
 
 
 def forget_health(ctx: ApplyContext, job: Job) -> None:
@@ -158,10 +159,11 @@ def _keys(job: Job, health: Health) -> list[bytes]:
 
 
 def _count(ctx: ApplyContext, moves: Counter[tuple[str, Health, Health]]) -> None:
-    changes: defaultdict[str, Counter[Health]] = defaultdict(Counter)
+    changes: defaultdict[str, dict[Health, int]] = defaultdict(lambda: dict.fromkeys(HEALTHS, 0))
     for (team, before, after), jobs in moves.items():
         for scope in ("", team):
-            changes[scope].update({before: -jobs, after: jobs})
+            changes[scope][before] -= jobs
+            changes[scope][after] += jobs
     for scope, change in changes.items():
         stored = read_health_counts(ctx.transaction, ctx.tables, scope)
         # A wrong count must not make a job impossible to delete.
