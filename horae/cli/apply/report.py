@@ -12,7 +12,6 @@ from horae.cli.support.output import Json, sanitize, show
 if TYPE_CHECKING:
     from horae.cli.apply.results import ApplyResult
     from horae.cli.support.manifests import Document
-    from httpapi.formats.job_definition import Change
     from node.interface.errors import FieldError
 
 RESULTS = ("created", "updated", "unchanged", "completed", "skipped", "pruned", "refused")
@@ -64,9 +63,9 @@ def _lines(outcomes: Sequence[ApplyResult], counts: Mapping[str, int], *, is_dry
         if is_dry_run or item.kind == "Team" or all(change.path.startswith("source") for change in item.changes):
             yield from format_diff(item.changes)
         else:
-            yield from format_diff([change for change in item.changes if change.path == "state"])
+            yield from format_diff([change for change in item.changes if change.path in ("state", "paused")])
         if item.kept:
-            yield click.style(f"  ! {_kept_line(item.kept[0])}", fg="yellow")
+            yield click.style(f"  ! {_kept_line(item)}", fg="yellow")
     shown = {name: count for name, count in counts.items() if count or name not in OMITTED_IF_ZERO}
     yield summary_line(shown, is_dry_run=is_dry_run)
 
@@ -75,10 +74,14 @@ def _name(item: ApplyResult) -> str:
     return "/".join(filter(None, (item.team, item.name)))
 
 
-def _kept_line(change: Change) -> str:
-    """Describe a pause or a resume that the manifest does not undo, because its `state` has not changed."""
+def _kept_line(item: ApplyResult) -> str:
+    """Describe a pause or a resume that the manifest does not undo, and name the command that does."""
     from httpapi.formats.job_definition import MISSING
 
+    if item.kind == "Group":
+        resume = f"horae group resume {item.name} --team {item.team}"
+        return f"the group is paused, but the file says `paused: false`. It stays so until `{resume}`"
+    change = item.kept[0]
     if change.new is MISSING:
         return "state is paused, and the file has none. To resume the job, write `state: active`"
     command = "resume" if change.new == "active" else "pause"

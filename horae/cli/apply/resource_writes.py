@@ -51,6 +51,6 @@ async def _apply(client: AsyncClient, resource: Resource, number: int, results: 
                     continue
                 if (rejected.status, result) != (HTTPStatus.FORBIDDEN, "unchanged"):
                     raise
-            results.record(number, result, version=version or None, changes=changes)
+            results.record(number, result, version=version or None, changes=changes, kept=resource.kept(current))
         return None
     raise Invalid.of_field("", "keeps being modified concurrently; try again")

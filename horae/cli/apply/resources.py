@@ -39,6 +39,8 @@ class Resource:
     name: str
     request: Any
     definition: dict[str, Any]
+    expects_no_pause: bool = False
+    """Whether a group's manifest has `paused: false`, which is compared but never sent."""
 
     @property
     def step(self) -> Step:
@@ -52,10 +54,15 @@ class Resource:
         return self.name in (job["exclude_calendars"] if self.kind == CALENDAR else [job["team"]])
 
     def diff(self, current: Json | None) -> list[Change]:
-        """Return the changes from `current`, which is None if the resource does not exist."""
+        """Return the changes that a write makes to `current`, which is None if the resource does not exist."""
         if current is None:
             return list(differences("", {}, {k: v for k, v in self.definition.items() if k in self.request}))
         return list(differences("", {name: current.get(name) for name in self.definition}, self.definition))
+
+    def kept(self, current: Json | None) -> list[Change]:
+        """Return the differences that a write leaves: the pause of a group whose manifest has `paused: false`."""
+        stays_paused = self.expects_no_pause and current is not None and current["paused"]
+        return [Change(path="paused", old=True, new=False)] if stays_paused else []
 
     def check_nothing_is_lost(self, changes: Sequence[Change]) -> None:
         """Raise Invalid if a team's manifest has only its name, and would reset settings by `changes`."""
@@ -108,6 +115,7 @@ def read_resource(document: Document) -> Resource:
         body["team"] = DEFAULT_TEAM
     request = build(REQUESTS[kind], body)
     definition, errors = msgspec.to_builtins(request), []
+    expects_no_pause = body.get("paused") is False
     if isinstance(request, CalendarRequest):
         definition["days"] = days_of(calendar_of(name, request))
     elif isinstance(request, TeamRequest):
@@ -116,8 +124,10 @@ def read_resource(document: Document) -> Resource:
         errors = [FieldError(path="name", message=error.message) if error.path == "team" else error for error in found]
     elif isinstance(request, GroupRequest):
         errors = group_errors(name, request)
-        if body.get("paused") is None:
-            definition.pop("paused", None)  # The server keeps an operator's pause.
+        if not request.paused:
+            # A group does not record who paused it, so a resume could undo an operator's pause.
+            body.pop("paused", None)
+            definition.pop("paused", None)
     if errors:
         raise Invalid(errors=errors)
-    return Resource(kind=kind, name=name, request=body, definition=definition)
+    return Resource(kind=kind, name=name, request=body, definition=definition, expects_no_pause=expects_no_pause)

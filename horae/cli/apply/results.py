@@ -32,7 +32,7 @@ class ApplyResult:
     version: int | None = None
     changes: Sequence[Change] = ()
     kept: Sequence[Change] = ()
-    """The differences from the file that stay: a pause or a resume since its `state` last changed."""
+    """The differences from the file that stay: a group's pause, or a job's pause or resume since `state` changed."""
     errors: Sequence[FieldError] = ()
     effective: bool = True
     effects: Json = field(default_factory=dict)

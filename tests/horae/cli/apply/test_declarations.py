@@ -126,13 +126,24 @@ def test_drift_in_the_example_is_reported_and_repaired(horae: Horae, change: str
     assert shown_job(horae, "invoices")["timeout_s"] == 300
 
 
-def test_a_paused_group_resumes_only_if_the_file_says_so(horae: Horae) -> None:
-    apply(horae, [GROUP])
+def test_apply_pauses_a_group_but_never_resumes_it(horae: Horae) -> None:
+    def is_paused() -> bool:
+        return bool(json.loads(horae("group", "show", "db", "--team", "billing").stdout)["paused"])
+
+    running = GROUP | {"paused": False}
+    assert_both(horae, [running], "created")
     horae("group", "pause", "db", "--team", "billing")
-    for fields, result in (({}, "unchanged"), ({"max_per_s": 6}, "updated"), ({"paused": False}, "updated")):
-        assert_both(horae, [GROUP | fields], result)
-        shown = json.loads(horae("group", "show", "db", "--team", "billing").stdout)
-        assert shown["paused"] == fields.get("paused", True)
+    for document, result in ((GROUP, "unchanged"), (running | {"max_per_s": 6}, "updated"), (running, "updated")):
+        assert_both(horae, [document], result)
+        assert is_paused()
+    apply(horae, [GROUP], "--diff", "--exit-code")
+    assert apply(horae, [running], "--diff", "--exit-code", exit_code=4) == "unchanged"
+    text = horae("job", "apply", "-f", "-", "-o", "table", input=json.dumps(running)).stdout
+    horae(*text.partition("`horae ")[2].partition("`")[0].split())
+    apply(horae, [running], "--diff", "--exit-code")
+    text = horae("job", "apply", "-f", "-", "-o", "table", input=json.dumps(GROUP | {"paused": True})).stdout
+    assert "~ paused" in text
+    assert is_paused()
 
 
 @pytest.mark.parametrize(
