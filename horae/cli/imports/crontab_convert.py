@@ -3,10 +3,11 @@
 import re
 from collections import Counter
 from collections.abc import Container, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import takewhile
 from typing import Any
 
+from executor.base.credentials import without_credentials
 from executor.base.secret_refs import escape_references, has_reference
 from horae.cli.imports.crontab_names import job_names, main_program
 from horae.cli.imports.crontab_parser import Entry, read_crontab
@@ -16,6 +17,7 @@ from horae.cli.imports.merge import digest
 from node.cron.syntax.errors import InvalidSchedule
 from node.cron.syntax.steps import is_wildcard, replace_oversized_steps
 from node.cron.validate import validate_expression
+from node.interface.placeholders import PLACEHOLDER
 from statemachine.model.job_spec import TIMEOUT_S_MAX, Notify
 
 SHELL_DEFAULT = "/bin/sh"
@@ -76,23 +78,42 @@ def convert_crontab(crontab: Crontab, settings: Mapping[str, Any]) -> list[Impor
     """Convert each entry of a crontab. `settings` are the job fields that the command's options set."""
     entries = list(read_crontab(crontab.text, is_system=bool(crontab.is_system)))
     users = _misread_users(entries, crontab)
-    seen: Counter[str] = Counter()
+    # A viewer can read names and keys, and could test guesses of a password against a digest that covers it.
+    identities = _identities([_masked(entry) for entry in entries])
     converted = []
-    for entry, name in zip(entries, job_names([entry.command for entry in entries]), strict=True):
+    for entry, (name, keys), (_, former_keys) in zip(entries, identities, _identities(entries), strict=True):
         item = Imported(file=crontab.file, line=entry.line, text=entry.text, source=crontab.source, key="")
         converted.append(item)
         if entry.error is not None:
             item.errors.append(entry.error)
             continue
-        key, *aliases = _keys(entry, name)
-        seen[key] += 1  # Cron runs identical lines once each.
-        item.key = key if seen[key] == 1 else f"{key}-{seen[key]}"
+        item.key, *aliases = keys
+        item.former_keys = former_keys
         # If the source is shared, only the same command suggests that two entries are related.
         item.aliases, item.update_error = aliases[:2] if crontab.update_error else aliases, crontab.update_error
         item.errors += _errors(entry, crontab, users)
         item.body = _job(entry, name, entry.user or crontab.user, settings)
         item.notes += _notes(entry, crontab, item.body)
     return converted
+
+
+def _masked(entry: Entry) -> Entry:
+    return replace(
+        entry,
+        command=without_credentials(entry.command, PLACEHOLDER),
+        stdin=without_credentials(entry.stdin, PLACEHOLDER),
+        environment={name: without_credentials(text, PLACEHOLDER, name) for name, text in entry.environment.items()},
+    )
+
+
+def _identities(entries: Sequence[Entry]) -> Iterator[tuple[str, list[str]]]:
+    """Yield the job name and the keys of each entry."""
+    seen: Counter[str] = Counter()
+    for entry, name in zip(entries, job_names([entry.command for entry in entries]), strict=True):
+        key, *aliases = _keys(entry, name)
+        if entry.error is None:
+            seen[key] += 1  # Cron runs identical lines once each.
+        yield name, [key if seen[key] <= 1 else f"{key}-{seen[key]}", *aliases]
 
 
 def _keys(entry: Entry, name: str) -> list[str]:

@@ -32,6 +32,8 @@ class Imported:
     """
     aliases: Sequence[str] = ()
     """Less specific keys, in order, that recognise the entry after a change to its key."""
+    former_keys: Sequence[str] = field(default=(), repr=False)
+    """The key and aliases that 0.6.0 stored. They cover credentials, so they are only compared."""
     body: dict[str, Any] | None = None
     """A manifest for `horae job apply`. Its name is the preferred one, and gets a suffix if it is taken."""
     notes: list[str] = field(default_factory=list)

@@ -47,11 +47,21 @@ def digests_of(desired: DesiredJob) -> dict[str, str]:
     return _digests(_values(desired.definition, desired.state == "paused", desired.pause_reason))
 
 
+def stored_digests(desired: DesiredJob, job: Json) -> dict[str, str]:
+    """Return a job's `source.digests` as if credentials had been masked in them, which 0.6.0 did not do."""
+    digests = dict(job["source"]["digests"])
+    for path, masked in _leaves((), desired.definition) if desired.new_secrets else ():
+        name, given = ".".join(path), _at(desired.request, path)
+        if given is not MISSING and digests.get(name) == digest(given):
+            digests[name] = digest(masked)
+    return digests
+
+
 def merge(desired: DesiredJob, job: Json, *, on_conflict: str) -> Merge:
     """Merge the source's changes into `job`. With `on_conflict` "overwrite", they also replace edited values."""
     ours = _values(job, job["paused_at"] is not None, job["pause_reason"])
     theirs = _values(desired.definition, desired.state == "paused", desired.pause_reason)
-    base, edited, imported = job["source"]["digests"], _digests(ours), _digests(theirs)
+    base, edited, imported = stored_digests(desired, job), _digests(ours), _digests(theirs)
     paths = [*ours, *(path for path in theirs if path not in ours)]
     if job["target"]["type"] != desired.definition["target"]["type"]:
         # The fields of different target types cannot be mixed.

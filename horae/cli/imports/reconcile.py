@@ -1,7 +1,7 @@
 """Match entries to the jobs of earlier imports, and create, update or delete jobs through the API."""
 
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -19,7 +19,7 @@ from horae.cli.apply.writes import (
     write,
 )
 from horae.cli.imports.entry import Imported, Outcome, Scope
-from horae.cli.imports.merge import digest, digests_of, merge
+from horae.cli.imports.merge import digest, digests_of, merge, stored_digests
 from horae.cli.imports.options import ImportOptions
 from horae.cli.support.api import for_each
 from horae.cli.support.changes import raise_problem, step, try_steps
@@ -71,7 +71,19 @@ def _with_suffix(item: Outcome, number: int) -> str:
     return f"{entry.body['name'][: NAME_LENGTH_MAX - SUFFIX_LENGTH - 1]}-{suffix}"
 
 
-def match(outcomes: Sequence[Outcome], jobs: Iterable[Json]) -> list[Json]:
+def _stored_keys(entries: Sequence[Imported], jobs: Iterable[Json]) -> dict[str, list[str]]:
+    """Return each job's keys by its ID, with the present keys of the entries in place of their former ones."""
+    present: dict[tuple[str, str], str] = {}
+    for entry in entries:
+        pairs = zip(entry.former_keys, (entry.key, *entry.aliases), strict=False)
+        present |= {(entry.source, former): key for former, key in pairs}
+    present |= {(entry.source, key): key for entry in entries for key in (entry.key, *entry.aliases)}
+    return {
+        job["job_id"]: [present.get((job["source"]["name"], key), key) for key in job["source"]["keys"]] for job in jobs
+    }
+
+
+def match(outcomes: Sequence[Outcome], jobs: Iterable[Json], stored_keys: Mapping[str, Sequence[str]]) -> list[Json]:
     """Give each entry the job of its team and source that has its key, and return the jobs without an entry.
 
     The remaining entries are matched by one alias after the other, but only if a single entry and job share it.
@@ -83,9 +95,9 @@ def match(outcomes: Sequence[Outcome], jobs: Iterable[Json]) -> list[Json]:
         for item, entry, keys in entries:
             if item.job is None and level < len(keys):
                 groups[item.team, entry.source, keys[level]][0].append(item)
-        for job in left.values():
-            if level < len(job["source"]["keys"]):
-                groups[job["team"], job["source"]["name"], job["source"]["keys"][level]][1].append(job)
+        for job_id, job in left.items():
+            if level < len(stored_keys[job_id]):
+                groups[job["team"], job["source"]["name"], stored_keys[job_id][level]][1].append(job)
         for items, candidates in groups.values():
             # Several jobs have the same key if one was exported and copied. The oldest is the original.
             if items and candidates and (level == 0 or len(items) == len(candidates) == 1):
@@ -112,9 +124,10 @@ class Reconciler:
         jobs: dict[str, Json] = {}
         for source in sorted({*scope.sources, *(entry.source for entry in entries)}):
             jobs |= {job["job_id"]: job async for job in self.client.all_jobs(source=source)}
-        left = match(outcomes, [job for job in jobs.values() if not _is_of_other_machine(job, scope)])
+        stored_keys = _stored_keys(entries, jobs.values())
+        left = match(outcomes, [job for job in jobs.values() if not _is_of_other_machine(job, scope)], stored_keys)
         name_duplicates(outcomes)
-        self._warn_about_other_teams(outcomes, left)
+        self._warn_about_other_teams(outcomes, left, stored_keys)
         new_teams, misspelled = await check_teams(self.client, Counter(item.team for item in outcomes))
         for item in (item for item in outcomes if item.team in misspelled):
             item.result, item.errors = "refused", error_lines(misspelled[item.team])
@@ -128,7 +141,7 @@ class Reconciler:
             for job in left
             if job["team"] in teams
             and (job["source"]["name"] not in shared or _is_from(job, origins))
-            and (job["source"]["name"], job["source"]["keys"][0]) not in keys
+            and (job["source"]["name"], stored_keys[job["job_id"]][0]) not in keys
             and not (job["source"]["name"] in scope.unread or _is_from(job, scope.unread))
         ]
         await _for_each(valid, self._save)
@@ -153,8 +166,10 @@ class Reconciler:
 
         await _for_each(outcomes, delete)
 
-    def _warn_about_other_teams(self, outcomes: Sequence[Outcome], jobs: Sequence[Json]) -> None:
-        by_key = {(job["source"]["name"], job["source"]["keys"][0]): job for job in jobs}
+    def _warn_about_other_teams(
+        self, outcomes: Sequence[Outcome], jobs: Sequence[Json], stored_keys: Mapping[str, Sequence[str]]
+    ) -> None:
+        by_key = {(job["source"]["name"], stored_keys[job["job_id"]][0]): job for job in jobs}
         for item in outcomes:
             if item.entry and item.job is None and (job := by_key.get((item.entry.source, item.entry.key))):
                 item.entry.notes.append(f"also imported as {job['team']}/{job['name']}; both jobs will run")
@@ -200,7 +215,7 @@ class Reconciler:
         desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=0)
         source = desired.request["source"]
         may_update = entry.update_error is None or _is_from(job, [entry.origin])
-        if not may_update and source["digests"] != job["source"]["digests"]:
+        if not may_update and source["digests"] != stored_digests(desired, job):
             item.result, item.errors = "refused", [f"differs from job {item.name}; {entry.update_error}"]
             return
         merged = merge(desired, job, on_conflict=self.options.on_conflict)
@@ -208,6 +223,10 @@ class Reconciler:
         if merged.conflicts:
             item.result = "conflict"
             return
+        if desired.has_secret and not may_update:
+            # An unrelated input can differ in nothing but a credential.
+            merged.patch = {}
+            entry.notes.append(f"its credentials were not compared with those of {item.name}; {entry.update_error}")
         steps = []
         is_moved = entry.key != job["source"]["keys"][0] or (may_update and source["keys"] != job["source"]["keys"])
         if merged.patch or source["digests"] != job["source"]["digests"] or is_moved:
@@ -217,7 +236,7 @@ class Reconciler:
             steps.append(step("resume_job", job))
         item.job = await write(self.client, Chain(desired, job, steps), self._dry_run)
         item.changes = merged.changes
-        if desired.has_secret and self.options.dry_run:
+        if desired.has_secret and may_update and self.options.dry_run:
             entry.notes.append("a dry run cannot compare a credential with the stored one, which an import replaces")
         elif desired.has_secret and item.job["version"] != job["version"]:
             item.changes = [*merged.changes, *await self._changed_credentials(job, item.job)]

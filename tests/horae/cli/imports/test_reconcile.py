@@ -12,6 +12,7 @@ from click.testing import CliRunner
 
 from horae.cli.imports.entry import Imported
 from horae.cli.imports.importer import run_import
+from horae.cli.imports.merge import digest
 from horae.cli.imports.options import ImportOptions, import_options
 from horae.cli.support.api import call
 from tests.support.horae.cli import Horae
@@ -282,3 +283,52 @@ def test_source_can_add_and_remove_structured_fields(cluster: Cluster) -> None:
     for fields in steps:
         assert cluster.load_job(**fields)["result"] == "updated"
         assert cluster.load_job(**fields)["kept"] == []
+
+
+def with_passwords(password: str) -> list[str]:
+    """Return a crontab with a credential in each place. Only the first key tells its entries apart."""
+    return [
+        f"PGPASSWORD={password}",
+        f"0 1 * * * dump --password={password}1",
+        f"0 1 * * * dump --password={password}2",
+        f"0 2 * * * load%token={password}",
+        f"0 3 * * * curl https://hooks.slack.com/services/T/B/{password}1",
+        f"0 3 * * * curl https://hooks.slack.com/services/T/B/{password}2",
+    ]
+
+
+def test_names_and_sources_do_not_depend_on_credentials(cluster: Cluster) -> None:
+    def visible(password: str) -> dict[str, Any]:
+        cluster.load(*with_passwords(password))
+        return {name: job["source"] for name, job in cluster.jobs().items()}
+
+    first = visible("hunter")
+    assert len(first) == 5
+    assert "hunter" not in json.dumps(first)
+    assert visible("swordfish") == first
+
+
+@pytest.mark.parametrize("file", ["crontab", "-"])
+def test_jobs_with_unmasked_digests_are_recognised_and_lose_them(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, file: str
+) -> None:
+    lines = with_passwords("hunter")
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr("horae.cli.imports.crontab_convert._masked", lambda entry: entry)
+        cluster.load(*lines, file=file)
+    for name in cluster.jobs():
+        cluster.edit(name, {"source": {"digests": {"target.env.PGPASSWORD": digest("hunter")}}})
+    before = cluster.jobs()
+    unmasked = {digest("hunter"), *(job["source"]["keys"][0] for job in before.values())}
+    for _ in range(2):
+        items = cluster.load(*lines, file=file)
+        assert {name: item["result"] for name, item in items.items()} == dict.fromkeys(before, "unchanged")
+    stored = json.dumps([job["source"] for job in cluster.jobs().values()])
+    assert not [one for one in unmasked if one in stored]
+
+
+def test_a_pipe_without_a_source_replaces_no_credential(cluster: Cluster) -> None:
+    cluster.load("@daily dump --password=hunter", file="-")
+    [item] = cluster.load("@daily dump --password=swordfish", file="-").values()
+    assert any("--source" in note for note in item["notes"])
+    assert cluster.jobs()["dump"]["version"] == 1
