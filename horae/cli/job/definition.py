@@ -28,6 +28,11 @@ if TYPE_CHECKING:
     from horae_sdk import AsyncClient
     from horae_sdk.models import JobRequest
 
+NODE_POSITIONS = (
+    "has a position on each node, and these are not exported. A job that this manifest creates asks for everything "
+    "since 1970. To keep the positions, restore a backup instead."
+)
+
 
 @click.command(cls=JobCommand)
 @click.option(
@@ -281,6 +286,14 @@ def export(server: str, output: str, selection: Selection) -> None:
         )
     for manifest, paths in masked:
         click.echo(sanitize(f"  {manifest['team']}/{manifest['name']}: {', '.join(paths)}"), err=True)
+    for job in filter(_has_node_positions, jobs):
+        click.echo(sanitize(f"Warning: {job['team']}/{job['name']} {NODE_POSITIONS}"), err=True)
+
+
+def _has_node_positions(job: Json) -> bool:
+    from executor.base.run_values import names_in, texts_with_run_values
+
+    return bool(job["all_nodes"]) and "previous_success_due_at" in names_in(texts_with_run_values(job["target"]))
 
 
 def _timeout(job: Json) -> dict[str, Any]:

@@ -170,3 +170,14 @@ def test_timed_pause_keeps_its_end(horae: Horae) -> None:
     assert apply(exported.replace("2034", "2001"))[:2] == ("active", None)
     for invalid in (exported.replace(end, "2h"), exported.replace("state: paused", "")):
         assert ":paused_until " in horae("job", "apply", "-f", "-", input=invalid, exit_code=1).stderr
+
+
+@pytest.mark.parametrize(
+    ("value", "all_nodes", "warns"),
+    [("previous_success_due_at", True, True), ("previous_success_due_at", False, False), ("due_at", True, False)],
+)
+def test_positions_that_cannot_be_exported_are_named(horae: Horae, value: str, all_nodes: bool, warns: bool) -> None:
+    target = {"type": "http", "url": f"http://a.example/?after=${{run:{value}}}"}
+    job = {"name": "sync", "schedule": "@every 1h", "all_nodes": all_nodes, "target": target}
+    horae("job", "apply", "-f", "-", input=json.dumps(job))
+    assert ("default/sync" in horae("job", "export", "sync").stderr) == warns
