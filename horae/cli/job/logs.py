@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 import click
 
 from horae.cli.run.logs import LogPrinter, has_failed, last_failure, log_options
-from horae.cli.support.api import CommandFailed, call, find_job
+from horae.cli.support.api import CommandFailed, call, find_job_id, if_found
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import job_argument, team_option
 from horae.cli.support.output import Json, format_cause, format_time, sanitize
@@ -43,13 +43,14 @@ def logs(
     """
 
     async def work(client: AsyncClient) -> None:
-        found = await find_job(client, job, team)
-        run = await _latest_run(client, found["job_id"], is_failed=failed, may_wait=follow and not failed)
+        job_id = await find_job_id(client, job, team)
+        run = await _latest_run(client, job_id, is_failed=failed, may_wait=follow and not failed)
         if run is None:
-            name = sanitize(found["name"])
             problem = "has no failed run" if failed else "has no run that started"
-            arguments = job_arguments(name=found["name"], job_id=found["job_id"], team=found["team"])
-            raise CommandFailed(f"Job {name} {problem}. To see its runs, use `horae run list {sanitize(arguments)}`.")
+            found = await if_found(client.job(job_id))
+            arguments = job_arguments(name=found["name"], job_id=job_id, team=found["team"]) if found else job_id
+            name = found["name"] if found else job
+            raise CommandFailed(sanitize(f"Job {name} {problem}. To see its runs, use `horae run list {arguments}`."))
         if "parent_run_id" in run:
             run = await client.run(run["parent_run_id"])
         number = attempt or (last_failure(run) if failed and not follow else None)

@@ -36,6 +36,14 @@ def test_latest_started_run_is_printed(horae: Horae, server: Server) -> None:
     assert latest in horae("job", "logs", "beat").stderr
 
 
+def test_a_deleted_job_is_found_by_its_name(horae: Horae, server: Server) -> None:
+    job_id = create(horae)["job_id"]
+    server.backend.finish(server.backend.fire(job_id), b"last words\n")
+    horae("job", "delete", "beat")
+    assert horae("job", "logs", "beat").stdout == "last words\n"
+    assert f"`horae run list {job_id}`" in horae("job", "logs", "beat", "--failed", exit_code=1).stderr
+
+
 def test_follow_prefers_a_run_that_is_about_to_start(
     horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
