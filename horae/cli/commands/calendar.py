@@ -2,7 +2,7 @@
 
 import datetime
 from collections.abc import Sequence
-from typing import Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
@@ -11,6 +11,9 @@ from horae.cli.support.completers import complete_calendars
 from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
+
+if TYPE_CHECKING:
+    from horae_sdk import AsyncClient
 
 IMPORT_YEARS = 10
 """Years after the present one for which an event that repeats forever is imported by default."""
@@ -154,11 +157,35 @@ def list_calendars(server: str, output: str | None, **paging: Any) -> None:
 def show_calendar(server: str, output: str | None, name: str) -> None:
     """Show the days of a calendar.
 
+    For a manifest, use `horae calendar export`.
+
     \b
     Example:
       horae calendar show holidays
     """
     show(call(server, lambda client: client.calendar(name)), output, lambda item: "\n".join(map(cell, item["days"])))
+
+
+@calendar.command()
+@click.argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=complete_calendars)
+@server_option
+def export(server: str, names: tuple[str, ...]) -> None:
+    """Print calendars as YAML manifests for `horae job apply`.
+
+    \b
+    Example:
+      horae calendar export holidays > holidays.yaml
+    """
+    from horae.cli.support.manifests import dump_yaml
+
+    async def work(client: AsyncClient) -> list[Json]:
+        return [_manifest(await client.calendar(name)) for name in dict.fromkeys(names)]
+
+    click.echo("---\n".join(map(dump_yaml, call(server, work))), nl=False)
+
+
+def _manifest(item: Json) -> Json:
+    return {"kind": "Calendar"} | {name: item[name] for name in ("name", "tz", "days") if item[name] is not None}
 
 
 @calendar.command()

@@ -37,3 +37,14 @@ def test_a_calendar_is_imported_and_its_warnings_are_shown(horae: Horae) -> None
     assert "has run out" in horae("job", "update", "pay", "--work-week", "sun", "--work-week", "mon").stderr
     assert json.loads(horae("job", "show", "pay").stdout)["work_week"] == ["sun", "mon"]
     assert "--match" in horae("calendar", "import", "x", sample, "--match", "nothing", exit_code=1).stderr
+
+
+def test_exported_calendars_can_be_applied(horae: Horae) -> None:
+    horae("calendar", "set", "2030", "--day", "2030-01-01", "--day", "2030-12-24/2030-12-26", "--tz", "Asia/Tokyo")
+    horae("calendar", "set", "y", "--day", "2030-05-01")
+    exported = horae("calendar", "export", "2030", "y").stdout
+    horae("job", "apply", "-f", "-", "--diff", "--exit-code", input=exported)
+    horae("calendar", "delete", "2030")
+    horae("job", "apply", "-f", "-", input=exported)
+    shown = json.loads(horae("calendar", "show", "2030").stdout)
+    assert (shown["tz"], shown["days"]) == ("Asia/Tokyo", ["2030-01-01", "2030-12-24/2030-12-26"])
