@@ -26,6 +26,7 @@ def manifest_schema() -> str:
     schemas[JobRequest.__name__]["properties"] |= MANIFEST_FIELDS
     of_jobs = msgspec.json.schema_components([JobRequest])[1]
     for name, schema in schemas.items():
+        schema["properties"] = {field: _unquotable(member) for field, member in schema["properties"].items()}
         allow_duration_text(schema)
         schema["additionalProperties"] = False
         if name in of_jobs:  # Any field can come from the defaults.
@@ -33,7 +34,7 @@ def manifest_schema() -> str:
             schema["properties"] = {field: _inheritable(member) for field, member in schema["properties"].items()}
     for kind, request in requests.items():
         schema = schemas[kind] = schemas.pop(request.__name__) | {"title": kind}
-        schema["properties"] = {"kind": {"const": kind}, "name": {"type": "string"}} | schema["properties"]
+        schema["properties"] = {"kind": {"const": kind}, "name": _unquotable({"type": "string"})} | schema["properties"]
         schema["required"] = ["name", *schema["required"]]
     schemas[JOB]["patternProperties"] = {f"^({'|'.join(sorted(SERVER_FIELDS))})$": {"description": "Ignored."}}
     shared = {name: _reference(f"{JOB}/properties/{name}") for name in SHARED_FIELDS}
@@ -64,6 +65,19 @@ def _reference(path: str) -> dict[str, str]:
     return {"$ref": f"#/definitions/{path}"}
 
 
+def _unquotable(field: dict[str, Any]) -> dict[str, Any]:
+    """Return a field's schema in which text may look like a number or a boolean, as in `PORT: 8080`."""
+    field = dict(field)
+    if field.get("type") == "string":
+        field["type"] = ["string", "number", "boolean"]
+    for word in ("items", "additionalProperties"):
+        if isinstance(field.get(word), dict):
+            field[word] = _unquotable(field[word])
+    if "anyOf" in field:
+        field["anyOf"] = [_unquotable(option) for option in field["anyOf"]]
+    return field
+
+
 def _inheritable(field: dict[str, Any]) -> dict[str, Any]:
     """Return a field's schema with null, which removes a shared value, also for the entries of a map."""
     # A time may lack an offset, which the format `date-time` requires. `discriminator` is only for OpenAPI.
@@ -73,4 +87,6 @@ def _inheritable(field: dict[str, Any]) -> dict[str, Any]:
     for word, null in (("anyOf", {"type": "null"}), ("enum", None)):
         if word in field and null not in field[word]:
             field[word] = [*field[word], null]
-    return field | ({"type": [field["type"], "null"]} if "type" in field else {})
+    if types := field.get("type"):
+        field["type"] = [*([types] if isinstance(types, str) else types), "null"]
+    return field

@@ -6,6 +6,7 @@ from typing import Any
 
 import jsonschema_rs
 import pytest
+import yaml
 from click.testing import CliRunner
 
 from horae.cli.apply.documents import read_documents
@@ -122,6 +123,8 @@ def test_the_examples_are_valid(schema: Any) -> None:
         {"shedule": "@daily"},
         {"overlap_policy": "never"},
         {"timeout_s": "soon"},
+        {"timeout_s": True},
+        {"labels": {"a": ["b"]}},
         {"target": {"type": "noop", "url": "http://a"}},
         {"kind": "Teams"},
         {"kind": "Team", "weight": 0},
@@ -132,3 +135,18 @@ def test_the_examples_are_valid(schema: Any) -> None:
 def test_the_schema_rejects_mistakes(schema: Any, fields: dict[str, Any]) -> None:
     assert schema.is_valid({"name": "a", "run_at": "2030-01-01T09:00:00"})
     assert not schema.is_valid({"name": "a"} | fields)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "{name: 1, schedule: '@every 1h', target: {type: command, argv: [sleep, 5], env: {PORT: 8080, DEBUG: true}}}",
+        "{name: a, schedule: '@every 1h', target: {type: http, url: 'http://a.example', success_codes: 200}}",
+        "{name: a, schedule: '@every 1h', target: {type: noop}, labels: {tier: 1.10}, state: paused, pause_reason: 42}",
+        "{kind: Calendar, name: 2030, days: ['2030-01-01']}",
+    ],
+)
+def test_the_schema_accepts_text_without_quotes_as_apply_does(schema: Any, text: str) -> None:
+    write({"a.yaml": f"--- {text}"})
+    assert validate("-f", "a.yaml")["errors"] == []
+    schema.validate(yaml.safe_load(text))
