@@ -11,6 +11,7 @@ from horae.cli.support.completers import complete_calendars
 from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
+from node.base.wording import plural
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient
@@ -128,9 +129,15 @@ def import_calendar(
 
 def _save(server: str, output: str | None, name: str, days: Sequence[str], tz: str | None, version: int | None) -> None:
     response = call(server, lambda client: client.put_calendar(name, days, tz=tz, version=version))
-    show(response, output, lambda item: f"calendar {cell(item['name'])}, version {item['version']}")
+    show(response, output, _saved_line)
     for warning in response.get("warnings", ()):
         _warn(warning)
+
+
+def _saved_line(item: Json) -> str:
+    spans = ([datetime.date.fromisoformat(day) for day in text.split("/")] for text in item["days"])
+    count = sum((span[-1] - span[0]).days + 1 for span in spans)
+    return f"calendar {cell(item['name'])}, {plural(count, 'day')}, version {item['version']}"
 
 
 def _warn(message: str) -> None:

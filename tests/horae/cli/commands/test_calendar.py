@@ -16,7 +16,8 @@ def test_calendars_are_set_listed_shown_and_deleted(horae: Horae) -> None:
     assert json.loads(horae("job", "show", job_id).stdout)["exclude_calendars"] == ["x"]
     horae("calendar", "delete", "x", exit_code=1)
     horae("job", "delete", job_id)
-    assert horae("calendar", "set", "y", "--day", "2026-12-25", "-o", "table").stdout == "calendar y, version 1\n"
+    saved = horae("calendar", "set", "y", "--day", "2026-12-25", "--day", "2026-12-24/2026-12-26", "-o", "table")
+    assert saved.stdout == "calendar y, 3 days, version 1\n"
     _, *rows = horae("calendar", "list", "-o", "table").stdout.splitlines()
     assert [row.split() for row in rows] == [["x", "UTC", "2", "1"], ["y", "-", "1", "1"]]
     assert len(json.loads(horae("calendar", "list", "--all").stdout)["items"]) == 2
@@ -30,6 +31,8 @@ def test_a_calendar_is_imported_and_its_warnings_are_shown(horae: Horae) -> None
     sample = str(SAMPLES / "outlook.ics")
     imported = horae("calendar", "import", "x", sample, "--from", "2020-01-01", "--until", "2020-12-31")
     assert json.loads(imported.stdout)["days"] == ["2020-11-26", "2020-12-24/2020-12-28"]
+    again = horae("calendar", "import", "x", sample, "--from", "2020-01-01", "--until", "2020-12-31", "-o", "table")
+    assert "6 days" in again.stdout
     assert "'Payroll review'" in imported.stderr
     assert "has run out" in imported.stderr
     options = ("--schedule", "0 9 25 * *", "--tz", "UTC", "--url", "http://127.0.0.1:1/", "--exclude-calendar", "x")
