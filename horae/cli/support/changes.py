@@ -60,12 +60,27 @@ async def send_steps(client: AsyncClient, steps: Sequence[Step]) -> AsyncIterato
     from horae_sdk import NoQuorum
 
     for part in in_requests(steps, lambda one: [one]):
-        results = await _results(client.make_changes(part), len(part))
+        results = await _results(_make(client, part), len(part))
         for result in results:
             yield result
         for result in results:
             if isinstance(error := rejection_of(result), NoQuorum):
                 raise error
+
+
+async def _make(client: AsyncClient, steps: Sequence[Step]) -> models.ChangesValidatedResponse:
+    """Make the steps. If the caller may make no change at all, a dry run says which role each of them needs."""
+    from horae_sdk import Refused
+
+    try:
+        return await client.make_changes(steps)
+    except Refused as rejected:
+        if rejected.status != HTTPStatus.FORBIDDEN:
+            raise
+        tried = await client.validate_changes(steps)
+        if not all("problem" in result for result in tried["results"]):
+            raise
+        return tried
 
 
 async def try_steps(client: AsyncClient, steps: Sequence[Step]) -> list[StepResult]:

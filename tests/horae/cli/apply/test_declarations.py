@@ -103,7 +103,9 @@ def test_other_dry_runs_ask_the_cluster(horae: Horae, server: Server, tmp_path: 
     file.write_text("[]")
     prune = ("job", "apply", "-f", str(file), "--prune", "--team", "billing", "--diff", "--exit-code")
     horae(*prune, exit_code=4)
-    horae(*prune, exit_code=1, env={"HORAE_TOKEN": server.backend.create_token("viewer")})
+    viewer = {"HORAE_TOKEN": server.backend.create_token("viewer")}
+    assert "role editor" in horae(*prune, exit_code=1, env=viewer).stderr
+    assert "role editor" in horae(*prune[:-2], "--yes", exit_code=1, env=viewer).stderr
 
 
 @pytest.mark.slow
