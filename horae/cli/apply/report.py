@@ -36,9 +36,16 @@ def report(
     show(result, output, lambda _: "\n".join(_lines(outcomes, counts, is_dry_run=is_dry_run)))
     for item in outcomes:
         if item.document is not None and item.result in ("created", "updated"):
-            show_warnings(item.document.body, _name(item), {"warnings": item.warnings})
+            show_warnings(item.document.body, _name(item), {"warnings": [*item.warnings, *_ended_pause(item)]})
     for message in messages:
         click.echo(f"{click.style('rejected', fg='red')} {sanitize(message)}", err=True)
+
+
+def _ended_pause(item: ApplyResult) -> Iterator[str]:
+    """Yield a warning if a new job is active although its manifest says `state: paused`."""
+    wants_pause = item.document is not None and item.document.body.get("state") == "paused"
+    if item.result == "created" and wants_pause and all(change.path != "state" for change in item.changes):
+        yield "paused_until has passed, so the job starts active. To pause it, remove that field or set a later time."
 
 
 def _lines(outcomes: Sequence[ApplyResult], counts: Mapping[str, int], *, is_dry_run: bool) -> Iterator[str]:

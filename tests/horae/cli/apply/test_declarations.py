@@ -203,3 +203,11 @@ def test_unknown_names_come_with_a_remedy(horae: Horae) -> None:
     assert "--team" not in horae("job", "history", "no such/a", exit_code=1).stderr
     assert "--team" in horae("group", "show", "db", exit_code=1).stderr
     assert "horae group set" in horae("job", "update", "a", "--group", "other", exit_code=1).stderr
+
+
+@pytest.mark.parametrize(("year", "state"), [(2001, "active"), (2034, "paused")])
+def test_a_new_job_whose_pause_has_ended_gets_a_warning(horae: Horae, year: int, state: str) -> None:
+    text = json.dumps(JOB | {"state": "paused", "paused_until": f"{year}-01-01T00:00:00Z"})
+    for flags in (["--diff"], []):
+        assert ("paused_until" in horae("job", "apply", "-f", "-", *flags, input=text).stderr) == (state == "active")
+    assert shown_job(horae, "a")["state"] == state
