@@ -80,7 +80,9 @@ def schedule() -> None:
     "-n", "count", type=click.IntRange(1, TICKS_MAX), default=10, show_default=True, help="Number of ticks to show."
 )
 @click.option(
-    "--job-id", default="", help="Job ID from which an H in a cron field is derived. The job's calendars are not read."
+    "--job-id",
+    default="",
+    help="Job ID from which an H in a cron field is derived. For its calendars, use `horae job ticks`.",
 )
 @click.option(
     "--dst-gap",

@@ -12,6 +12,7 @@ from horae.cli.job.history import diff, history, rollback
 from horae.cli.job.listing import list_jobs, show_job
 from horae.cli.job.logs import logs
 from horae.cli.job.state import delete, pause, release, resume
+from horae.cli.job.ticks import ticks
 from horae.cli.job.trigger import run_job
 from horae.cli.support.suggestions import ResourceGroup
 
@@ -38,6 +39,7 @@ from horae.cli.support.suggestions import ResourceGroup
         run_job,
         schema,
         show_job,
+        ticks,
         update,
         validate,
     ],
