@@ -1,5 +1,6 @@
 """Print the results of `horae job apply`."""
 
+import os
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
@@ -132,7 +133,8 @@ def _as_json(item: ApplyResult) -> Json:
         **item.effects,
     }
     if item.document is not None:
-        result |= {"file": item.document.file, "document": item.document.place}
+        file = os.fsencode(item.document.file).decode(errors="replace")  # A file's name need not be UTF-8.
+        result |= {"file": file, "document": item.document.place}
     result["changes"] = changes_as_json(item.changes)
     if item.replaces:
         result["replaces"] = item.replaces

@@ -1,6 +1,7 @@
 """Tests for `horae job apply`."""
 
 import json
+import os
 import socket
 from pathlib import Path
 from typing import Any
@@ -81,6 +82,13 @@ def test_apply_creates_updates_and_skips_unchanged_jobs(horae: Horae, file: Path
     job = json.loads(horae("job", "show", "nightly").stdout)
     assert (job["schedule"], job["version"]) == ("0 3 * * *", 2)
     assert json.loads(horae("job", "show", "beat").stdout)["version"] == 1
+
+
+@pytest.mark.parametrize("output", ["json", "yaml"])
+def test_file_name_that_is_not_utf_8_is_reported(horae: Horae, file: Path, output: str) -> None:
+    file.rename(file.with_name(os.fsdecode(b"\xff.yaml")))
+    result = horae("job", "apply", "-f", str(file.parent), "-o", output)
+    assert yaml.safe_load(result.stdout)["items"][0]["file"] == str(file.with_name("\ufffd.yaml"))
 
 
 def test_omitted_fields_are_reset_to_defaults(horae: Horae, file: Path) -> None:
