@@ -187,6 +187,17 @@ def test_surrogate_pair_is_accepted(tmp_path: Path) -> None:
     assert body["args"] == "\U0001f600"
 
 
+@pytest.mark.parametrize("text", ["München", "𠮷田 🎉", "\ue000", "\ue00001f389", "\U0010ffff0"])
+def test_text_is_written_without_escapes(text: str) -> None:
+    assert dump_yaml({text: text}) == f"{text}: {text}\n"
+
+
+@pytest.mark.parametrize("separator", ["", " ", "\t", "\n", ": "])
+def test_long_text_with_emoji_round_trips(separator: str) -> None:
+    text = separator.join("🎉" * 300)
+    assert yaml.safe_load(dump_yaml({text: text})) == {text: text}
+
+
 def test_a_script_is_written_as_a_block() -> None:
     assert dump_yaml({"script": "#!/bin/sh\necho 'a'\n"}) == "script: |\n  #!/bin/sh\n  echo 'a'\n"
 
