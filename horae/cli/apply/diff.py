@@ -1,7 +1,6 @@
 """Field-by-field comparison of a manifest with the existing job."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from itertools import takewhile
 from typing import Any
 
@@ -56,8 +55,7 @@ PLACEHOLDER_ID = "0" * 26
 """Job ID for validating manifests, which have none. Its value does not affect the diff."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class DesiredJob:
+class DesiredJob(msgspec.Struct, frozen=True, kw_only=True):
     """A validated manifest. `request` is the request body; `definition` has every field as the API would return it."""
 
     request: dict[str, Any]
@@ -85,14 +83,6 @@ class DesiredJob:
 def progress_of(job: Json) -> dict[str, Any]:
     """Return the fields that keep a new job from repeating the work of `job`."""
     return {name: job[name] for name in PROGRESS_FIELDS if job.get(name)}
-
-
-def job_key(body: Any, team: str | None) -> tuple[str, str] | None:
-    """Return the (team, name) that a document identifies, or None."""
-    if not isinstance(body, dict) or not isinstance(body.get("name"), str):
-        return None
-    owner = body.get("team", team or "default")
-    return (owner, body["name"]) if isinstance(owner, str) else None
 
 
 def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:

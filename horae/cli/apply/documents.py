@@ -4,12 +4,12 @@ import os
 import stat
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from typing import Any
 
-from horae.cli.apply.diff import job_key
+from msgspec.structs import replace
+
 from horae.cli.support.manifests import Document, ManifestError, file_path, read_manifests
 from httpapi.formats.decode import unknown_names
 from node.interface.errors import Invalid
@@ -31,8 +31,12 @@ def kind_of(document: Document) -> str:
 def key_of(document: Document, field: str = "name") -> tuple[str, str] | None:
     """Return the team of a document and the name in its `field`, or None. Teams and calendars have the team ""."""
     body = document.body
-    key = job_key(body | {"name": body.get(field)}, None) if isinstance(body, dict) else None
-    return ("", key[1]) if key and kind_of(document) not in (JOB, GROUP) else key
+    if not isinstance(body, dict):
+        return None
+    team, name = body.get("team", DEFAULT_TEAM), body.get(field)
+    if not isinstance(team, str) or not isinstance(name, str):
+        return None
+    return (team if kind_of(document) in (JOB, GROUP) else ""), name
 
 
 def job_keys(documents: Iterable[Document]) -> set[tuple[str, str] | None]:

@@ -41,6 +41,7 @@ class FileSet:
         paths = [Path(os.path.abspath(file)) for file in files if not is_pipe(file)]  # noqa: PTH100
         folders = [path if path.is_dir() else path.parent for path in paths]
         self._name, self._is_recursive = name, is_recursive
+        self._host_source = _host_source()
         # Many jobs share a file, and each of these asks the file system.
         self._locate, self._is_near = cache(self._find), cache(self._is_in_folder_of_argument)
         self._places = [
@@ -117,7 +118,7 @@ class FileSet:
     def includes(self, record: Record, file: str) -> bool:
         """Return whether `file` is in the set of a job's record. A copy elsewhere on this host is not."""
         name = record["name"]
-        return name == self._locate(file)[0] and (name != _host_source() or self._is_near(record["keys"][0]))
+        return name == self._locate(file)[0] and (name != self._host_source or self._is_near(record["keys"][0]))
 
     def _is_in_folder_of_argument(self, key: str) -> bool:
         folders = [place.path if place.path.is_dir() else place.path.parent for place in self._places]

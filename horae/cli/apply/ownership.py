@@ -3,7 +3,7 @@
 The record is the job's `source` or, if the job comes from an import or an application, `source.file`.
 """
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from horae.cli.apply.diff import DesiredJob
 from horae.cli.apply.file_set import ANONYMOUS, PREFIX, FileSet, Record

@@ -1,8 +1,11 @@
 """Compare the job manifests with the cluster, and decide what to write."""
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+import msgspec
+from msgspec.structs import replace
 
 from horae.cli.apply.diff import DesiredJob, diff_job, progress_of
 from horae.cli.apply.file_set import FileSet
@@ -35,14 +38,13 @@ type Key = tuple[str, str]
 """A job's team and name."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Plan:
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The writes for one manifest. `result` and `changes` are reported if the chain is accepted."""
 
     chain: Chain
     result: Result
     changes: list[Change]
-    kept: list[Change] = field(default_factory=list)
+    kept: Sequence[Change] = ()
     only_remembers: bool = False
     """Whether the job gets a new version only to record the file's `state`."""
 

@@ -2,8 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 from typing import Any, Literal
+
+import msgspec
 
 from horae.cli.apply.documents import JOB, key_of, kind_of
 from horae.cli.apply.writes import errors_of
@@ -16,8 +17,7 @@ from node.interface.errors import FieldError, Invalid
 Result = Literal["created", "updated", "unchanged", "completed", "skipped", "pruned", "refused"]
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class ApplyResult:
+class ApplyResult(msgspec.Struct, frozen=True, kw_only=True):
     """A result. `document` is None for a job that the files do not define.
 
     If `effective` is False, a run of the previous definition may still start in the next few seconds.
@@ -35,7 +35,7 @@ class ApplyResult:
     """The differences from the file that stay: a group's pause, or a job's pause or resume since `state` changed."""
     errors: Sequence[FieldError] = ()
     effective: bool = True
-    effects: Json = field(default_factory=dict)
+    effects: Json = msgspec.field(default_factory=dict)
     warnings: Sequence[str] = ()
     replaces: str | None = None
     """The job of another team whose progress and pause a new job has taken over. Only --prune deletes it."""

@@ -3,10 +3,13 @@
 import datetime
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from http import HTTPStatus
 from itertools import count, islice
 from typing import Any
+
+import msgspec
+from msgspec.structs import replace
 
 from horae.cli.apply.diff import PLACEHOLDER_ID, PROGRESS_FIELDS, DesiredJob, diff_job, without_masks
 from horae.cli.apply.ownership import without_remembered_state
@@ -38,8 +41,7 @@ TRIES_MAX = 5
 VERSION_CONFLICT = 412
 
 
-@dataclass(frozen=True, slots=True)
-class Chain:
+class Chain(msgspec.Struct, frozen=True):
     """The steps that turn `current`, which is None for a new job, into `desired`."""
 
     desired: DesiredJob

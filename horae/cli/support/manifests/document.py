@@ -1,23 +1,23 @@
 """A document of a manifest, and the lines of its fields."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
+
+import msgspec
 
 
 class ManifestError(Exception):
     """A manifest cannot be read. Each argument is a message with a location and a reason."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class Document:
+class Document(msgspec.Struct, frozen=True, kw_only=True):
     """One job in a manifest. `place` is its 1-based position; `lines` maps dotted field paths to line numbers."""
 
     file: str
     place: str
     body: Any
-    lines: Mapping[str, int] = field(default_factory=dict)
+    lines: Mapping[str, int] = msgspec.field(default_factory=dict)
     defaults: Sequence[Document] = ()
     """The documents whose fields were merged into `body`, nearest first."""
     has_team: bool = True

@@ -2,9 +2,10 @@
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
 from functools import cache, partial
 from typing import Any
+
+from msgspec.structs import replace
 
 from horae.cli.support.manifests.document import Document, Lines, ManifestError
 from horae.cli.support.manifests.files import EXTENSIONS, STANDARD_INPUT, manifest_files, read_text
