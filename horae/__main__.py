@@ -23,7 +23,10 @@ def main(prog_name: str | None = None) -> None:
     from horae.cli.main import main as command
 
     gc.set_threshold(_GC_THRESHOLD)
-    command(prog_name=prog_name)
+    try:
+        command(prog_name=prog_name)
+    finally:
+        gc.freeze()  # The interpreter would otherwise collect every module and class before it exits.
 
 
 def _exclude_working_directory() -> None:

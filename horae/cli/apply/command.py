@@ -1,8 +1,9 @@
 """The `horae job apply` command."""
 
+import gc
 import sys
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -35,6 +36,16 @@ file_options = combined(
 )
 
 
+@contextmanager
+def _without_cycle_collection() -> Iterator[None]:
+    """Pause the collector. An apply keeps several objects for each job until it ends, so a collection frees little."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()
+
+
 @click.command()
 @file_options
 @click.option("--team", help="Team for jobs without one, instead of the token's. Also limits --prune to this team.")
@@ -49,6 +60,7 @@ file_options = combined(
 @selector_option
 @click.option("-y", "--yes", is_flag=True, help="Prune without asking for confirmation.")
 @client_options
+@_without_cycle_collection()
 def apply(
     server: str,
     output: str | None,
