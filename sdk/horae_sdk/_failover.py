@@ -1,6 +1,5 @@
 """Failover and retry decisions, and the conversion of failures to exceptions. This module does no I/O."""
 
-import json
 import math
 import os
 import random
@@ -11,6 +10,7 @@ from http import HTTPStatus
 from typing import Any
 
 import httpx
+import msgspec
 
 from horae_sdk._proxies import ProxiedError
 from horae_sdk._requests import without_password
@@ -238,7 +238,7 @@ def _response_error(
 def json_object(content: bytes) -> dict[str, Any] | None:
     """Decode a JSON object, or return None if the content is something else."""
     try:
-        value = json.loads(content)
-    except ValueError, RecursionError:
+        value = msgspec.json.decode(content)
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     return value if isinstance(value, dict) else None
