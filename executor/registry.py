@@ -27,9 +27,10 @@ from executor.http.validation import check_http, without_plain_path
 from executor.kubernetes.validation import check_kubernetes
 from executor.noop import NoopExecutor
 from executor.process.allow_list import Allowed
-from executor.process.container import CONTAINERS_MAX
 from executor.process.validation import check_command, check_container
 
+CONTAINERS_MAX = 128
+"""Concurrent containers per node."""
 NO_CODES = "none"
 """The value of `no_retry_codes` that lists nothing."""
 _PLACEHOLDER_KEY = "x" * 32

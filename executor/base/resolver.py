@@ -12,7 +12,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from aiohappyeyeballs import AddrInfoType
-from aiohttp.abc import AbstractResolver, ResolveResult
 
 from executor.base.thread_pool import ThreadPool
 
@@ -119,20 +118,3 @@ class AddressCache:
         if len(self._cached) > HOSTS_CACHED_MAX:
             self._cached.popitem(last=False)
         return entry
-
-
-class CachingResolver(AbstractResolver):
-    """An `AddressCache` for aiohttp's connectors. It never waits long, because a worker's lease would run out."""
-
-    def __init__(self) -> None:
-        self.cache = AddressCache(idle_wait_s=REFRESH_WAIT_S)
-
-    async def resolve(self, host: str, port: int = 0, family: int = socket.AF_UNSPEC) -> list[ResolveResult]:
-        flags = socket.AI_NUMERICHOST | socket.AI_NUMERICSERV
-        return [
-            ResolveResult(hostname=host, host=str(address[0]), port=port, family=kind, proto=proto, flags=flags)
-            for kind, _, proto, _, address in await self.cache.resolve(host, port)
-        ]
-
-    async def close(self) -> None:
-        self.cache.close()

@@ -4,12 +4,12 @@ A valid path and query stay byte for byte as written. yarl would normalize their
 their meaning and breaks signed URLs, so it parses only the authority.
 """
 
+import base64
 import re
 from functools import lru_cache
 from typing import NamedTuple
 from urllib.parse import quote
 
-from aiohttp import BasicAuth
 from yarl import URL
 
 from executor.http.egress import block_reason, literal_address
@@ -132,9 +132,17 @@ def _without_dot_segments(path: str) -> str:
 
 
 def split_credentials(url: URL) -> tuple[URL, dict[str, str]]:
-    """Return the URL without user name and password, and the Authorization header that carries them, if any."""
-    login = BasicAuth.from_url(url, encoding="utf-8")
-    return (url, {}) if login is None else (url.with_user(None), {"Authorization": login.encode()})
+    """Return the URL without user name and password, and the Authorization header that carries them, if any.
+
+    Raises ValueError for a colon in the user name, which the header cannot carry (RFC 7617).
+    """
+    if url.raw_user is None and url.raw_password is None:
+        return url, {}
+    user, password = url.user or "", url.password or ""
+    if ":" in user:
+        raise ValueError("the user name contains a colon")
+    encoded = base64.b64encode(f"{user}:{password}".encode()).decode()
+    return url.with_user(None), {"Authorization": f"Basic {encoded}"}
 
 
 def url_error(text: str, allow_link_local: bool) -> str | None:

@@ -19,9 +19,9 @@ import msgspec
 from kubernetes_asyncio.client import Configuration
 from kubernetes_asyncio.config import load_incluster_config
 
+from executor.base.aiohttp_resolver import CachingResolver
 from executor.base.interface import Unavailable
 from executor.base.keepalive import keepalive_socket
-from executor.base.resolver import CachingResolver
 from executor.base.text import one_line
 from executor.kubernetes.kubeconfig import Headers, load_kubeconfig
 

@@ -25,8 +25,6 @@ from executor.process.driver import CannotRun, Origin, Progress, signal_name
 from executor.process.images import Images
 from executor.process.mounts import Mounts
 
-CONTAINERS_MAX = 128
-"""Concurrent containers per node."""
 LAST_OUTPUT_S = 2.0
 """Time to wait for remaining output after the container exits."""
 RECONNECT_DELAY_S = 0.5

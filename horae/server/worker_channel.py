@@ -6,8 +6,8 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
+from executor.base.aiohttp_resolver import CachingResolver
 from executor.base.keepalive import keepalive_socket
-from executor.base.resolver import CachingResolver
 from httpapi.formats.websocket import WebSocketChannel
 from node.base.config import is_loopback
 from node.base.worker_protocol import (

@@ -10,8 +10,8 @@ import aiohttp
 import msgspec
 from aiohttp import web
 
+from executor.base.aiohttp_resolver import CachingResolver
 from executor.base.keepalive import keepalive_socket
-from executor.base.resolver import CachingResolver
 from httpapi.formats.problem import PeerResponseLost, PeerUnreachable
 from node.interface.access import CALLER
 from node.interface.errors import NotFound

@@ -17,7 +17,7 @@ from typing import Any
 import aiohttp
 import msgspec
 
-from executor.base.resolver import CachingResolver
+from executor.base.aiohttp_resolver import CachingResolver
 from httpapi.sso.config import Claims, ProviderConfig, is_secure_url
 from node.base.text import UnreadableText, read_secret_text
 from node.interface.errors import HoraeError, Unauthorized
