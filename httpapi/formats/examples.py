@@ -14,9 +14,7 @@ JOB: dict[str, Any] = {
     "priority": 5,
     "overlap_policy": "skip",
     "misfire_policy": "run_once",
-    "idempotency_key": "c0ffee",
 }
-REPLACEMENT = {name: value for name, value in JOB.items() if name != "idempotency_key"}
 BATCH = (
     '{"name": "beat-1", "schedule": "@every 60s", "target": {"type": "noop"}, "idempotency_key": "beat-1"}\n'
     '{"name": "beat-2", "schedule": "@every 60s", "target": {"type": "noop"}, "idempotency_key": "beat-2"}\n'

@@ -5,9 +5,11 @@ from itertools import islice
 from typing import Any
 
 import msgspec
+from msgspec.structs import asdict
 
 from httpapi.formats.decode import unknown_names
 from node.base.clock import rfc3339_or_none
+from node.base.exact_json import decode_exact
 from node.interface.edits import changed_fields
 from node.interface.errors import FieldError, Invalid
 from node.interface.jobs import has_interval_mode
@@ -50,7 +52,7 @@ def job_definition(record: Job) -> Json:
         "starts_at": rfc3339_or_none(record.starts_at_ms),
         "ends_at": rfc3339_or_none(record.ends_at_ms),
         "interval_mode": record.interval_mode if has_mode else None,
-        "args": msgspec.json.decode(record.args),
+        "args": decode_exact(record.args),
         "source": msgspec.to_builtins(record.source),
         **with_placeholders(parts_of(record)),
     }
@@ -79,7 +81,7 @@ def is_same(old: Any, new: Any) -> bool:
 
 def changes_as_json(changes: Sequence[Change]) -> list[Json]:
     """Return `path`, `old` and `new` for each change, without the values that are absent."""
-    return [msgspec.to_builtins(change) for change in changes]
+    return [{name: value for name, value in asdict(change).items() if value is not MISSING} for change in changes]
 
 
 def version_changes(before: Job, job: Job) -> list[Change]:

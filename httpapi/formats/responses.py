@@ -396,6 +396,12 @@ class PreviewResponse(ResponseBody, frozen=True, kw_only=True):
     excluded: Annotated[list[Instant], doc("Ticks that the job's calendars exclude.")]
 
 
+class TimeResponse(ResponseBody, frozen=True, kw_only=True):
+    """The instant that a typed time means."""
+
+    at: Annotated[Instant, doc("The time in UTC.")]
+
+
 # Runs
 
 

@@ -73,8 +73,9 @@ def job_request(body: Any, defaults: JobName | None = None) -> JobRequest:
     `team` defaults to the caller's, or `team` and `name` to `defaults`. The read-only fields of a fetched job are
     ignored. They are errors in a body without `job_id`, whose author expects `"state": "paused"` to have an effect.
     """
+    is_fetched = isinstance(body, dict) and "job_id" in body
     if isinstance(body, dict):
-        if "job_id" in body:
+        if is_fetched:
             body = {name: value for name, value in body.items() if name not in READ_ONLY_FIELDS}
         if defaults is not None:
             body = defaults._asdict() | body
@@ -82,13 +83,16 @@ def job_request(body: Any, defaults: JobName | None = None) -> JobRequest:
             body = body | {"team": scopes.default_team()}
     request = build(JobRequest, body)
     scopes.check_team(request.team)
-    return request
+    return _with_timeout(request) if is_fetched else request
 
 
 def patched_request(job: Job, patch: Any) -> JobRequest:
     """Return the job's definition with a merge patch applied. Raise Invalid or Forbidden."""
-    request = job_request(merged(job, patch))
-    # Null also resets a timeout that a PUT would keep.
+    return _with_timeout(job_request(merged(job, patch)))
+
+
+def _with_timeout(request: JobRequest) -> JobRequest:
+    """Reset a timeout that was removed from the job's full definition. One that is only omitted may be kept."""
     return msgspec.structs.replace(request, timeout_s=timeout_of(request))
 
 

@@ -175,4 +175,10 @@ StateFilter = Annotated[tuple[RunState, ...], RUN_STATES]
 IfMatch = Annotated[int | None, IF_MATCH]
 IdempotencyKey = Annotated[str | None, IDEMPOTENCY_KEY]
 """The Idempotency-Key header. Routes that are always safe to retry validate it but ignore it, as `_key`."""
+_REPEAT_KEY = replace(
+    IDEMPOTENCY_KEY,
+    description="Any value makes the request safe to repeat: in spite of If-Match, it succeeds if the only write since "
+    "that version has saved the same content.",
+)
+RepeatKey = Annotated[str | None, _REPEAT_KEY]
 LastEventId = Annotated[str | None, LAST_EVENT_ID]

@@ -13,6 +13,7 @@ from aiohttp import web
 
 from httpapi.formats.decode import shorten
 from httpapi.formats.problem import TooSlow, UnsupportedMediaType, unreadable_body
+from node.base.exact_json import decode_with_exact_args
 from node.base.names import reason_error
 from node.interface.errors import FieldError, Invalid, Malformed, NotFound, PreconditionFailed, TooLarge
 from statemachine.model.limits import NAME_LENGTH_MAX, TEAM_LENGTH_MAX
@@ -112,7 +113,7 @@ def decode_json(body: bytes, subject: str = "The body") -> Any:
     ):
         raise Malformed(f"{subject} has more than {VALUES_MAX} JSON values.")
     try:
-        value = msgspec.json.decode(body)
+        value = decode_with_exact_args(body)
     except RecursionError:
         raise _too_deep() from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

@@ -3,6 +3,7 @@
 import asyncio
 import math
 import re
+from codecs import BOM_UTF8
 from datetime import datetime
 from functools import cache
 from typing import Any
@@ -16,6 +17,7 @@ from httpapi.formats.decode import did_you_mean, shorten
 from httpapi.framework.parsing import decode_json
 from httpapi.grpc.methods import MESSAGES, METHODS, SERVICE
 from httpapi.grpc.schema import PACKAGE, PROTO_FILE, TIMESTAMP, Field, Message, has_optional_label, numbered
+from node.base.exact_json import decode_exact
 from node.interface.errors import FieldError, Invalid, Malformed
 
 ITEMS_MAX = 1024
@@ -99,9 +101,10 @@ def to_json(message: Message, source: Any, path: str = "") -> Json:
 def _json_value(member: Field, value: Any, path: str) -> Any:
     if member.shape == "json":
         try:
-            return decode_json(value.encode(), "The value")
+            decode_json(value.encode(), "The value")
         except Malformed as error:
             raise _invalid(path, str(error)) from None
+        return decode_exact(value.encode().removeprefix(BOM_UTF8))
     if member.shape == "single":
         return _json_item(member, value, path)
     if len(value) > ITEMS_MAX:

@@ -23,6 +23,7 @@ from httpapi.grpc.schema import PACKAGE, Message
 from httpapi.grpc.status import status_of
 from httpapi.middleware.request_limits import BODY_MEMORY_BYTES, SMALL_BODY_BYTES
 from httpapi.routes.logs import ATTEMPT_HEADER, CUT_HEADER
+from node.base.exact_json import decode_with_exact_args
 from node.interface.errors import FieldError, Invalid, Malformed, NotFound, TooLarge, Unavailable
 from node.interface.shared_limit import SharedLimit
 
@@ -207,7 +208,8 @@ def _values_of(response: web.Response) -> Json:
     if ATTEMPT_HEADER in response.headers:
         attempt, cut_bytes = (int(response.headers[name]) for name in (ATTEMPT_HEADER, CUT_HEADER))
         return {"attempt": attempt, "cut_bytes": cut_bytes, "output": body or b""}
-    return msgspec.json.decode(body or b"{}", type=Json)
+    values: Json = decode_with_exact_args(body or b"{}")
+    return values
 
 
 async def _reply(call: Call, message: Any) -> web.Response:

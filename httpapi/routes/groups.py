@@ -9,7 +9,7 @@ from aiohttp import web
 from httpapi.formats.operations import Response
 from httpapi.formats.responses import GroupPageResponse
 from httpapi.framework import parameters, scopes
-from httpapi.framework.parameters import IfMatch, Paging, ReadConsistency, TeamFilter
+from httpapi.framework.parameters import IfMatch, Paging, ReadConsistency, RepeatKey, TeamFilter
 from httpapi.framework.respond import etag, json_response, page_response, read_headers
 from httpapi.framework.routing import Routes
 from node.interface.responses import GroupResponse
@@ -50,13 +50,13 @@ async def show(api: Scheduler, group: str, team: Owner, consistency: ReadConsist
     responses=CHANGED,
     errors=(409,),
 )
-async def put(api: Scheduler, group: str, body: GroupRequest, version: IfMatch) -> web.Response:
+async def put(api: Scheduler, group: str, body: GroupRequest, version: IfMatch, key: RepeatKey = None) -> web.Response:
     """Create a concurrency group or replace its limits.
 
     An omitted limit is removed. A paused group stays paused unless `paused` is false.
     """
     body = msgspec.structs.replace(body, team=scopes.one_team(body.team))
-    return _changed(await api.groups.put(group, body, expected_version=version))
+    return _changed(await api.groups.put(group, body, expected_version=version, may_repeat=key is not None))
 
 
 @route("POST", "/v1/groups/{group}:pause", role="operator", scope=scopes.in_handler, responses=CHANGED, errors=(409,))

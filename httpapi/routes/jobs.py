@@ -467,7 +467,7 @@ async def delete_many(api: Scheduler, body: NamesBody) -> web.Response:
     role="editor",
     scope=scopes.in_handler,
     body=JobRequest,
-    example=examples.REPLACEMENT,
+    example=examples.JOB,
     responses=CHANGED | {201: Response("The new job.", JobChangedResponse, headers=("ETag",))},
     errors=(409,),
 )

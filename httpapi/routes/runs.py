@@ -45,6 +45,7 @@ route = Routes(tag="runs")
 FROM = parameters.instant("from", "Only runs due at or after this time (RFC 3339 with an offset).")
 TO = parameters.range_end("Only runs due before this time (RFC 3339 with an offset).")
 NODE = parameters.text("node", "Filter by the node of any attempt.")
+RETRIED = parameters.boolean("retried", "If true, only runs that have had or will have a second attempt.")
 RUN_PAGE = Response("A page of runs.", RunPageResponse)
 
 
@@ -148,6 +149,7 @@ async def search(
     from_ms: Annotated[int | None, FROM],
     to_ms: Annotated[int | None, TO],
     page: Paging,
+    retried: Annotated[bool | None, RETRIED],
 ) -> web.Response:
     """List the runs of all jobs, newest first.
 
@@ -160,7 +162,15 @@ async def search(
     if job_id is not None:
         await scopes.check_job_history(api, job_id, page["consistency"])
     where = RunFilter(
-        states=states, team=team, labels=labels, node=node, job_id=job_id, from_ms=from_ms, to_ms=to_ms, **of_task
+        states=states,
+        team=team,
+        labels=labels,
+        node=node,
+        job_id=job_id,
+        from_ms=from_ms,
+        to_ms=to_ms,
+        only_retried=bool(retried),
+        **of_task,
     )
     return run_page_response(api, await api.runs.search(where, **page))
 

@@ -9,16 +9,25 @@ from typing import Annotated, Any
 
 from aiohttp import web
 
-from httpapi.formats import render
+from httpapi.formats import examples, render
 from httpapi.formats.operations import Parameter, Response
-from httpapi.formats.responses import CalendarPageResponse, CalendarResponse, PreviewResponse, UpcomingPageResponse
+from httpapi.formats.responses import (
+    CalendarPageResponse,
+    CalendarResponse,
+    PreviewResponse,
+    TimeResponse,
+    UpcomingPageResponse,
+)
 from httpapi.framework import parameters, scopes
+from httpapi.framework.job_requests import job_request
 from httpapi.framework.parameters import (
     IfMatch,
     Paging,
     ReadConsistency,
+    RepeatKey,
     TeamFilter,
 )
+from httpapi.framework.parsing import read_json
 from httpapi.framework.query import Query
 from httpapi.framework.respond import (
     etag,
@@ -27,10 +36,12 @@ from httpapi.framework.respond import (
     read_headers,
 )
 from httpapi.framework.routing import Routes
+from node.base.clock import rfc3339
 from node.base.durations import DURATION_PATTERN, accepted_form, format_duration, parse_duration
 from node.policy.resources import CalendarRequest
 from node.service.scheduler import Scheduler
-from statemachine.model.job_spec import IntervalMode
+from node.service.times import typed_time_ms
+from statemachine.model.job_spec import IntervalMode, JobRequest
 from statemachine.model.limits import SCHEDULES_MAX
 
 route = Routes(tag="schedules")
@@ -86,6 +97,9 @@ COUNT = parameters.integer("n", "Number of ticks to show.", 1, PREVIEW_TICKS_MAX
 JOB_ID = parameters.text(
     "job_id", "Apply this job's `H` values, jitter and calendars. Without `schedule`, preview the job's own schedule."
 )
+REPLACED_ID = parameters.text("job_id", "The job that the definition would replace. By default, it is a new job.")
+TYPED_TIME = parameters.text("text", "A date or a time, such as 2030-01-31 18:00, with or without an offset.")
+TYPED_ZONE = parameters.text("tz", "IANA time zone of a time without an offset. Defaults to UTC.", ZONE_LENGTH_MAX)
 WITHIN = Parameter(
     name="within",
     description="How far to look ahead: seconds, or a duration such as 90s, 30m or 12h. The maximum is 7d.",
@@ -120,6 +134,49 @@ async def preview(
         scopes.check_owner(job.team, "job", job_id)
         schedule, tz = list(job.expressions), job.tz
     return json_response(render.preview(result, schedule=schedule, tz=tz))
+
+
+@route(
+    "POST",
+    "/v1/jobs:preview",
+    role="viewer",
+    scope=scopes.in_handler,
+    body=JobRequest,
+    example=examples.JOB,
+    responses={200: Response("A description of the job's schedule and its next ticks.", PreviewResponse)},
+    errors=(404, 409),
+)
+async def preview_job(
+    api: Scheduler, request: web.Request, count: Annotated[int, COUNT], job_id: Annotated[str | None, REPLACED_ID]
+) -> web.Response:
+    """Preview a job's definition.
+
+    Shows the ticks that the job would have, or responds with the error that saving it would get. Nothing is stored.
+    The `H` values and the jitter of a new job are only examples, because they follow from its ID.
+    """
+    body = job_request(await read_json(request))
+    if job_id is not None:
+        await scopes.check_job(api, job_id)
+    async with api.dry_runs.open() as dry_run:
+        job, result = await dry_run.preview_job(body, job_id=job_id, count=count)
+    return json_response(render.preview(result, schedule=job.expressions, tz=job.tz))
+
+
+@route(
+    "GET",
+    "/v1/times:parse",
+    role="viewer",
+    scope=scopes.shared,
+    responses={200: Response("The instant.", TimeResponse)},
+    errors=(422,),
+)
+async def parse_time(text: Annotated[str | None, TYPED_TIME], tz: Annotated[str | None, TYPED_ZONE]) -> web.Response:
+    """Convert a typed time to an instant.
+
+    A local time that a clock change skips or repeats is refused.
+    """
+    at_ms = typed_time_ms(text or "", tz or "UTC")
+    return json_response(TimeResponse(at=rfc3339(at_ms)))
 
 
 @route.read(
@@ -178,13 +235,15 @@ async def show(api: Scheduler, calendar: str, consistency: ReadConsistency) -> w
     responses={200: Response("The calendar.", CalendarResponse, headers=("ETag",))},
     errors=(409,),
 )
-async def put(api: Scheduler, calendar: str, body: CalendarRequest, version: IfMatch) -> web.Response:
+async def put(
+    api: Scheduler, calendar: str, body: CalendarRequest, version: IfMatch, key: RepeatKey = None
+) -> web.Response:
     """Create or replace a calendar.
 
     With `If-Match: "0"`, the request succeeds only if the calendar does not exist yet. Each job that uses the
     calendar with `move_ticks` gets a new version.
     """
-    saved = await api.calendars.put(calendar, body, expected_version=version)
+    saved = await api.calendars.put(calendar, body, expected_version=version, may_repeat=key is not None)
     warnings = await api.calendars.update_jobs(saved)
     return json_response(render.calendar_saved(saved, warnings), headers=etag(saved.version))
 

@@ -13,6 +13,7 @@ from httpapi.framework.parameters import (
     IfMatch,
     Paging,
     ReadConsistency,
+    RepeatKey,
     TeamFilter,
 )
 from httpapi.framework.respond import (
@@ -66,14 +67,16 @@ async def show(api: Scheduler, secret: str, team: Owner, consistency: ReadConsis
     responses={200: Response("The secret's metadata.", SecretResponse, headers=("ETag",))},
     errors=(409,),
 )
-async def put(api: Scheduler, secret: str, body: SecretRequest, version: IfMatch) -> web.Response:
+async def put(
+    api: Scheduler, secret: str, body: SecretRequest, version: IfMatch, key: RepeatKey = None
+) -> web.Response:
     """Create or replace a secret.
 
     The team's jobs refer to it as `${secret:NAME}`. Attempts that start after this request use the new value. With
     `If-Match: "0"`, the request succeeds only if the secret does not exist yet.
     """
     body = msgspec.structs.replace(body, team=scopes.one_team(body.team))
-    view = await api.secrets.put(secret, body, expected_version=version)
+    view = await api.secrets.put(secret, body, expected_version=version, may_repeat=key is not None)
     return json_response(view, headers=etag(view.version))
 
 

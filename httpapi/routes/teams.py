@@ -12,6 +12,7 @@ from httpapi.framework.parameters import (
     IfMatch,
     Paging,
     ReadConsistency,
+    RepeatKey,
 )
 from httpapi.framework.respond import (
     etag,
@@ -66,12 +67,12 @@ async def show(api: Scheduler, team: str, consistency: ReadConsistency) -> web.R
     responses={200: Response("The team.", TeamResponse, headers=("ETag",))},
     errors=(409,),
 )
-async def put(api: Scheduler, team: str, body: TeamRequest, version: IfMatch) -> web.Response:
+async def put(api: Scheduler, team: str, body: TeamRequest, version: IfMatch, key: RepeatKey = None) -> web.Response:
     """Replace a team's settings.
 
     Omitted fields are reset to their defaults.
     """
-    view = await api.teams.put(team, body, expected_version=version)
+    view = await api.teams.put(team, body, expected_version=version, may_repeat=key is not None)
     return json_response(render.team(view), headers=etag(view.team.version))
 
 

@@ -31,6 +31,8 @@ class Selection:
     """Empty matches any state."""
     node: str | None = None
     """Matches the node of any attempt."""
+    only_retried: bool = False
+    """Matches the runs that have, or back off before, a second attempt."""
     labels: tuple[tuple[str, str | None], ...] = ()
     """Labels of the job, as in `JobFilter`. Runs do not have them, so neither `matches` nor the archive checks them."""
     application: str | None = None
@@ -48,12 +50,13 @@ class Selection:
         return cls(job_id=job_id, from_id=run_id, before_id=run_id + "\0", ended_from_ms=ended_from_ms)
 
     def matches(self, run: Run) -> bool:
-        """Return whether the run has the selected job, team, state and node."""
+        """Return whether the run has the selected job, team, state, node and attempts."""
         return (
             self.job_id in (None, run.job_id)
             and self.team in (None, run.team)
             and (not self.states or run.state in self.states)
             and (self.node in (None, run.node) or any(attempt.node == self.node for attempt in run.attempts))
+            and (not self.only_retried or run.attempt > 1 or run.state is RunState.RETRYING)
         )
 
     @property

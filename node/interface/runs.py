@@ -26,6 +26,7 @@ class RunFilter:
     """The target of the run's job, even if that is deleted. `task` requires `application`."""
     node: str | None = None
     """The node of any attempt."""
+    only_retried: bool = False
     job_id: str | None = None
     from_ms: int | None = None
     to_ms: int | None = None

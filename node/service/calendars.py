@@ -10,6 +10,7 @@ from node.policy.edits import calendar_edit
 from node.policy.move_edits import has_outdated_calendars
 from node.policy.resources import CalendarRequest, calendar_of
 from node.service.core.base import BaseService
+from node.service.core.idempotency import is_next_version
 from node.service.core.paging import in_turns
 from node.service.core.proposer import expect_ok, in_slices, read_after_commit
 from statemachine.model.limits import CALENDARS_MAX
@@ -38,9 +39,20 @@ class Calendars(BaseService):
         """List calendars by name."""
         return await self._reads.page("calendars", ReadView.calendars, lambda calendar: calendar.name, page)
 
-    async def put(self, name: str, request: CalendarRequest, *, expected_version: int | None = None) -> Calendar:
-        """Create or replace a calendar. The change applies to every tick that has not fired yet."""
+    async def put(
+        self, name: str, request: CalendarRequest, *, expected_version: int | None = None, may_repeat: bool = False
+    ) -> Calendar:
+        """Create or replace a calendar. The change applies to every tick that has not fired yet.
+
+        See `is_next_version` for repeats.
+        """
         calendar = calendar_of(name, request)
+        if may_repeat:
+            with await self._reads.open() as (view, _):
+                stored = view.calendar(name)
+            has_days = stored is not None and (stored.spans, stored.tz) == (calendar.spans, calendar.tz)
+            if stored is not None and has_days and is_next_version(stored.version, expected_version):
+                return stored
         command = PutCalendar(now_ms=self._clock.wall_ms(), calendar=calendar, expected_version=expected_version)
         reply = await self._proposer.propose(command)
         if reply.code == "calendars_limit":

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, contextmanager
 
 from msgspec.structs import replace
 
-from node.interface.jobs import JobValidated
+from node.interface.jobs import JobValidated, Preview
 from node.interface.paging import Consistency, Read
 from node.service.calendars import Calendars
 from node.service.core.base import Dependencies
@@ -70,6 +70,15 @@ class DryRun:
         team = view.team(job.team)
         left = None if team is None or team.max_jobs is None else team.max_jobs - view.team_use(job.team).jobs
         return JobValidated(runs_used=used, jobs_left=left)
+
+    async def preview_job(self, request: JobRequest, *, job_id: str | None, count: int) -> tuple[Job, Preview]:
+        """Create a job, or replace the job `job_id`, and return it with its next ticks."""
+        if job_id is None:
+            job_id = (await self.jobs.create(request)).job_id
+        else:
+            await self.jobs.update(job_id, request)
+        view, _ = await self.jobs.get(job_id)
+        return view.job, await self.jobs.preview(schedule=(), tz=view.job.tz, count=count, job_id=job_id)
 
 
 def _is_complete(job: Job, completed: CompletedJob) -> bool:

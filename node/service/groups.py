@@ -9,6 +9,7 @@ from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.interface.responses import GroupResponse
 from node.policy.resources import GroupRequest, group_errors
 from node.service.core.base import BaseService
+from node.service.core.idempotency import is_next_version
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.teams import TeamNames
 from statemachine.model.groups import Group, GroupSpec, is_group_name
@@ -46,18 +47,22 @@ class Groups(BaseService):
         listing = "groups" if team is None else f"groups of {team}"
         return await self._reads.page(listing, items_after, lambda group: f"{group.team}\0{group.name}", page)
 
-    async def put(self, name: str, request: GroupRequest, *, expected_version: int | None = None) -> GroupResponse:
-        """Create a group or replace its limits. Saving the stored settings again changes nothing."""
+    async def put(
+        self, name: str, request: GroupRequest, *, expected_version: int | None = None, may_repeat: bool = False
+    ) -> GroupResponse:
+        """Create a group or replace its limits. Saving the stored settings again changes nothing.
+
+        See `is_next_version` for repeats.
+        """
         if errors := group_errors(name, request):
             raise Invalid(errors=errors)
-        if error := await TeamNames(self._reads).confirmed_error(request.team or DEFAULT_TEAM):
-            raise error
+        await TeamNames(self._reads).check(request.team or DEFAULT_TEAM)
 
         def change(stored: Group | None) -> GroupSpec:
             was_paused = stored is not None and stored.paused
             return _spec(request, paused=was_paused if request.paused is None else request.paused)
 
-        return await self._write(request.team or DEFAULT_TEAM, name, change, expected_version)
+        return await self._write(request.team or DEFAULT_TEAM, name, change, expected_version, may_repeat=may_repeat)
 
     async def set_paused(
         self, name: str, *, team: str = DEFAULT_TEAM, paused: bool, expected_version: int | None = None
@@ -87,16 +92,24 @@ class Groups(BaseService):
         expect_ok(reply)
 
     async def _write(
-        self, team: str, name: str, change: Callable[[Group | None], GroupSpec], expected_version: int | None
+        self,
+        team: str,
+        name: str,
+        change: Callable[[Group | None], GroupSpec],
+        expected_version: int | None,
+        *,
+        may_repeat: bool = False,
     ) -> GroupResponse:
         """Apply `change` as a compare-and-set, so that a pause and a new limit never undo each other."""
         for _ in range(TRIES_MAX):
             with await self._reads.open() as (view, _):
                 stored = view.group(team, name)
             spec, version = change(stored), 0 if stored is None else stored.version
-            if expected_version not in (None, version):
+            is_saved = stored is not None and spec == _spec(stored, paused=stored.paused)
+            is_repeat = may_repeat and is_saved and is_next_version(version, expected_version)
+            if expected_version not in (None, version) and not is_repeat:
                 raise PreconditionFailed
-            if stored is not None and spec == _spec(stored, paused=stored.paused):
+            if is_saved:
                 return (await self.get(name, team=team, consistency="local"))[0]
             command = PutGroup(now_ms=self._clock.wall_ms(), team=team, name=name, spec=spec, expected_version=version)
             reply = await self._proposer.propose(command)

@@ -255,11 +255,14 @@ class Jobs(BaseService):
         count: int = 10,
         job_id: str | None = None,
     ) -> Preview:
-        """Describe a schedule and its next ticks. With `job_id`, apply that job's H values, jitter and calendars."""
+        """Describe a schedule and its next ticks. With `job_id`, apply that job's H values, calendars and limits."""
         from_ms = self._clock.wall_ms() if from_ms is None else from_ms
         with self._reads.open_at(0) if job_id is None else await self._reads.open() as (view, _):
             job = None if job_id is None else live_job(view, job_id)
             excluded = None if job is None else excluded_days_of(view, job)
+            if job is not None and job.max_runs is not None:
+                fired_ahead = len(view.recorded_ticks(job.job_id, from_ms + 1))
+                count = min(count, max(job.max_runs - view.runs_used(job) + fired_ahead, 0))
         if job is not None and not schedule:
             spec = spec_of(job)
         else:

@@ -107,6 +107,7 @@ class Runs(BaseService):
             team=where.team,
             states=frozenset(where.states),
             node=where.node,
+            only_retried=where.only_retried,
             labels=where.labels,
             application=where.application,
             task=where.task,

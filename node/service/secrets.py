@@ -15,8 +15,10 @@ from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unava
 from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.interface.responses import SecretResponse
 from node.service.core.base import BaseService, Dependencies
+from node.service.core.idempotency import is_next_version
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.secret_users import users_of_secret
+from node.service.teams import TeamNames
 from node.session.key_check import newer_reports
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DEFAULT_TEAM
@@ -85,22 +87,25 @@ class Secrets(BaseService):
         listing = "secrets" if team is None else f"secrets of {team}"
         return await self._reads.page(listing, items_after, lambda secret: f"{secret.team}\0{secret.name}", page)
 
-    async def put(self, name: str, request: SecretRequest, *, expected_version: int | None = None) -> SecretResponse:
+    async def put(
+        self, name: str, request: SecretRequest, *, expected_version: int | None = None, may_repeat: bool = False
+    ) -> SecretResponse:
         """Create or replace a secret. Attempts that start later use the new value.
 
-        Without `expected_version`, saving the stored value again changes nothing.
+        Without `expected_version`, saving the stored value again changes nothing. See `is_next_version` for repeats.
         """
         team = DEFAULT_TEAM if request.team is None else request.team
         _validate(name, team, request.value)
+        await TeamNames(self._reads).check(team)
         await self._check_key()
         for _ in range(TRIES_MAX):
-            version = expected_version
-            if version is None:
-                with await self._reads.open() as (view, _):
-                    stored = view.secret(team, name)
-                if stored is not None and self._has_value(stored, request.value):
-                    return _metadata(stored)
-                version = 0 if stored is None else stored.version
+            with await self._reads.open() as (view, _):
+                stored = view.secret(team, name)
+            current = 0 if stored is None else stored.version
+            may_be_saved = expected_version is None or (may_repeat and is_next_version(current, expected_version))
+            if stored is not None and may_be_saved and self._has_value(stored, request.value):
+                return _metadata(stored)
+            version = current if expected_version is None else expected_version
             reply = await self._proposer.propose(self._put_command(team, name, version, request.value))
             if reply.code == "secrets_limit":
                 raise Conflict(f"The limit on secrets is reached: {reply.detail}. Delete one first.")

@@ -13,6 +13,7 @@ from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.interface.placeholders import with_stored_credentials
 from node.policy.resources import TeamRequest, misspelled_team, resembled_team, team_errors
 from node.service.core.base import BaseService
+from node.service.core.idempotency import is_next_version
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.core.reads import Reads
 from node.service.notifications import check_destinations
@@ -56,14 +57,20 @@ class Teams(BaseService):
 
         return await self._reads.page("teams", items_after, lambda item: item.team.team, page)
 
-    async def put(self, team: str, request: TeamRequest, *, expected_version: int | None = None) -> TeamView:
-        """Replace a team's settings."""
-        stored = await self._stored(team) if request.notify is not None else None
+    async def put(
+        self, team: str, request: TeamRequest, *, expected_version: int | None = None, may_repeat: bool = False
+    ) -> TeamView:
+        """Replace a team's settings. See `is_next_version` for repeats."""
+        stored = await self._stored(team) if request.notify is not None or may_repeat else None
         request = with_stored_credentials(request, stored)
         if errors := team_errors(team, request, allow_link_local=self._deps.allow_link_local):
             raise Invalid(errors=errors)
         check_destinations(self._deps, request.notify, None if stored is None else stored.notify)
         record = Team(team=team, **msgspec.structs.asdict(request))
+        if may_repeat and stored is not None and is_next_version(stored.version, expected_version):
+            repeated = msgspec.structs.replace(record, version=stored.version, updated_ms=stored.updated_ms)
+            if repeated == stored:
+                return (await self.get(team))[0]
         command = PutTeam(now_ms=self._clock.wall_ms(), team=record, expected_version=expected_version)
         reply = await self._proposer.propose(command)
         if reply.code == "teams_limit":
@@ -85,7 +92,7 @@ class Teams(BaseService):
 
 
 class TeamNames:
-    """The check that a job, which creates its team if necessary, does not create a misspelled one."""
+    """The check that a job, group, secret or token, each of which can be a team's first, misspells no team."""
 
     def __init__(self, reads: Reads) -> None:
         self._reads = reads
@@ -114,6 +121,11 @@ class TeamNames:
                 return None
         with await self._reads.open() as (view, _):
             return self.error(view, team)
+
+    async def check(self, team: str) -> None:
+        """Raise the result of `confirmed_error`, if any."""
+        if error := await self.confirmed_error(team):
+            raise error
 
 
 def _team_view(view: ReadView, team: str) -> TeamView:

@@ -27,6 +27,7 @@ from node.interface.paging import Consistency, Page, PageOptions
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.proposer import expect_ok, in_slices, later_part, read_after_commit
 from node.service.core.token_owners import BLOCKED_MINUTES, TokenOwners
+from node.service.teams import TeamNames
 from statemachine.model.fields import doc, limit_errors
 from statemachine.model.limits import DAY_S, RUN_ON_MAX, TEAM_LENGTH_MAX, TIME_MS_MAX, TOKENS_MAX
 from statemachine.model.records import (
@@ -117,6 +118,8 @@ class Tokens(BaseService):
             created_ms=now_ms,
             expires_ms=_validated_expiry_ms(request, now_ms),
         )
+        if token.team is not None:
+            await TeamNames(self._reads).check(token.team)
         reply = await self._proposer.propose(CreateToken(now_ms=now_ms, token=token))
         if reply.code == "token_name_taken":
             error = FieldError(path="name", message="another token of this team has this name")

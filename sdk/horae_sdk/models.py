@@ -3005,6 +3005,13 @@ class TickResultsResponse(TypedDict):
     """Ticks that were skipped."""
 
 
+class TimeResponse(TypedDict):
+    """The instant that a typed time means."""
+
+    at: str
+    """The time in UTC."""
+
+
 class TokenCreatedResponse(TypedDict):
     """A new API token."""
 

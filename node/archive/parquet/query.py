@@ -233,6 +233,8 @@ def _matches(read: Callable[..., pa.Table], group: RowGroup, selection: Selectio
     tests += [pc.is_in(read(name)[0], pa.array(values, pa.string())) for name, values in allowed.items() if values]
     if selection.node is not None:
         tests.append(ran_on(read("node", "attempts"), selection.node))
+    if selection.only_retried:
+        tests.append(pc.greater(read("attempt")[0], 1))
     return reduce(pc.and_, tests)
 
 

@@ -23,6 +23,14 @@ def request_digest(operation: str, **arguments: Any) -> bytes:
     return blake2b(_encode([operation, given]), digest_size=16).digest()
 
 
+def is_next_version(stored_version: int, expected_version: int | None) -> bool:
+    """Return whether a resource has had exactly one write since `expected_version`.
+
+    If it also has the content of a request that may be a repeat, that request has nothing left to do.
+    """
+    return expected_version is not None and stored_version == expected_version + 1
+
+
 def _without_defaults(value: Any) -> Any:
     if isinstance(value, tuple):
         return [_without_defaults(item) for item in value]

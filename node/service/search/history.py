@@ -82,7 +82,7 @@ class RunHistory(BaseService):
     ) -> tuple[Newest, list[Run], Read]:
         """Return a page without regard to `keep_runs`, and those of its runs that are not in LMDB."""
         is_one_job = selection.job_id is not None and not (
-            selection.team or selection.node or selection.labels or selection.application
+            selection.team or selection.node or selection.labels or selection.application or selection.only_retried
         )
         async with AsyncExitStack() as stack:
             if is_one_job:

@@ -75,11 +75,11 @@ async def failure(call: Any) -> tuple[grpc.StatusCode, list[str]]:
 async def test_job_is_the_same_as_over_http(rpc: Api) -> None:
     http = {"url": "https://example.com/", "headers": {"A": "b"}, "verify_tls": False}
     common = {"name": "report", "tz": "UTC", "max_retries": 0, "labels": {"env": "prod"}, "timeout_s": 1.5}
-    job = common | {"schedule": ["0 2 * * *"], "args_json": f'{{"id":{2**63 - 1}}}', "target": {"http": http}}
+    job = common | {"schedule": ["0 2 * * *"], "args_json": f'{{"id":{2**63 - 1},"v":1.10}}', "target": {"http": http}}
     created = await rpc("CreateJob", job=job, idempotency_key="once")
     assert (await rpc("CreateJob", job=job, idempotency_key="once")).job_id == created.job_id
     stored = await (await rpc.http.get(f"/v1/jobs/{created.job_id}")).json()
-    assert stored.items() >= (common | {"schedule": "0 2 * * *", "args": {"id": 2**63 - 1}}).items()
+    assert stored.items() >= (common | {"schedule": "0 2 * * *", "args": {"id": 2**63 - 1, "v": 1.1}}).items()
     assert stored["target"].items() >= (http | {"type": "http"}).items()
 
     call = rpc("GetJob", job_id=created.job_id)

@@ -27,6 +27,8 @@ ROUTE_ROLES = {
     "GET /v1/upcoming": "viewer",
     "GET /v1/events": "viewer",
     "GET /v1/schedules:preview": "viewer",
+    "POST /v1/jobs:preview": "viewer",
+    "GET /v1/times:parse": "viewer",
     "GET /v1/calendars": "viewer",
     "GET /v1/calendars/{calendar}": "viewer",
     "GET /v1/applications": "viewer",

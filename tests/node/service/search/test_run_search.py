@@ -85,6 +85,7 @@ def random_filter(rng: random.Random, runs: list[Run]) -> RunFilter:
         "team": rng.choice("aabbc"),
         "labels": rng.choice([(("env", None),), (("env", "prod"),), (("env", "dev"), ("tier", "1")), (("no", None),)]),
         "node": rng.choice(["n1", "n2", "n"]),
+        "only_retried": True,
         "job_id": rng.choice(runs).job_id,
         "from_ms": rng.choice(runs).due_ms,
         "to_ms": rng.choice(runs).due_ms,
@@ -98,6 +99,7 @@ def matches(run: Run, where: RunFilter, labels: dict[str, str]) -> bool:
         and where.team in (None, run.team)
         and where.job_id in (None, run.job_id)
         and where.node in (None, run.node, *(attempt.node for attempt in run.attempts))
+        and (not where.only_retried or run.attempt > 1 or run.state is RunState.RETRYING)
         and (where.from_ms or 0) <= run.due_ms < (where.to_ms or FOREVER_MS)
         and all(name in labels and value in (None, labels[name]) for name, value in where.labels)
     )
