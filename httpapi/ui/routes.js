@@ -17,11 +17,12 @@ import { showRuns } from "./pages/runs.js";
 import { showTasks } from "./pages/tasks.js";
 import { showUpcoming } from "./pages/upcoming.js";
 
+/** A pattern, the name of its link in the header, its page, and the role that it needs if that is not viewer. */
 const ROUTES = [
   [/^\/ui\/?$/, "overview", showOverview],
   [/^\/ui\/jobs$/, "jobs", showJobs],
-  [/^\/ui\/new$/, "jobs", showCreate],
-  [/^\/ui\/jobs\/([^/]+)\/edit$/, "jobs", showEdit],
+  [/^\/ui\/new$/, "jobs", showCreate, "editor"],
+  [/^\/ui\/jobs\/([^/]+)\/edit$/, "jobs", showEdit, "editor"],
   [/^\/ui\/jobs\/([^/]+)$/, "jobs", showJob],
   [/^\/ui\/runs$/, "runs", showRuns],
   [/^\/ui\/runs\/([^/]+)$/, "runs", showRun],
@@ -29,19 +30,19 @@ const ROUTES = [
   [/^\/ui\/upcoming$/, "upcoming", showUpcoming],
   [/^\/ui\/dead$/, "dead", showDead],
   [/^\/ui\/cluster$/, "cluster", showCluster],
-  [/^\/ui\/audit$/, "audit", showAudit],
+  [/^\/ui\/audit$/, "audit", showAudit, "admin"],
   [/^\/ui\/calendars$/, "calendars", showCalendars],
   [/^\/ui\/groups$/, "groups", showGroups],
   [/^\/ui\/secrets$/, "secrets", showSecrets],
   [/^\/ui\/teams$/, "teams", showTeams],
-  [/^\/ui\/tokens$/, "tokens", showTokens],
+  [/^\/ui\/tokens$/, "tokens", showTokens, "admin"],
 ];
 
-/** Return {name, show, id} for a path, or null if no route matches. */
+/** Return {name, show, role, id} for a path, or null if no route matches. */
 export function routeOf(path) {
-  for (const [pattern, name, show] of ROUTES) {
+  for (const [pattern, name, show, role = "viewer"] of ROUTES) {
     const found = pattern.exec(path);
-    if (found) return { name, show, id: found[1] === undefined ? null : decodeURIComponent(found[1]) };
+    if (found) return { name, show, role, id: found[1] === undefined ? null : decodeURIComponent(found[1]) };
   }
   return null;
 }

@@ -1,5 +1,7 @@
 """The API explorer at /docs. tests/browser/test_reverse_proxy.py covers it behind a path prefix."""
 
+from selenium.webdriver.common.keys import Keys
+
 from tests.support.browser.guarded import Guarded
 
 
@@ -11,6 +13,16 @@ def test_explorer_sends_a_request_with_the_token_and_ignores_query_configuration
     screen.press("Execute")
     screen.see("job_id", ".live-responses-table")
     assert [job.name for job in guarded.backend.jobs()] == ["nightly-report"]
+    screen.press("Clear")
+    screen.press("Execute")
+    screen.see("job_id", ".live-responses-table")
+    editor = screen.find("textarea.body-param__text")
+    renamed = str(editor.get_property("value")).replace("nightly-report", "other")
+    editor.send_keys(Keys.CONTROL, "a", Keys.NULL, renamed)
+    screen.press("Clear")
+    screen.press("Execute")
+    screen.see("job_id", ".live-responses-table")
+    assert sorted(job.name for job in guarded.backend.jobs()) == ["nightly-report", "other"]
     screen.see("Bearer TOKEN", ".curl")
     assert token not in screen.driver.page_source
     screen.press("Schema")

@@ -98,10 +98,9 @@ def test_one_off_time_is_entered_in_the_chosen_zone_and_survives_a_switch(site: 
     screen.click("fieldset .radios label:nth-child(2) input")
     switch_zone(screen, "new york", "America/New_York")
     control = screen.find("[name=run_at]")
-    enter = "arguments[0].value = arguments[1]; arguments[0].dispatchEvent(new Event('input'))"
-    screen.driver.execute_script(enter, control, "2035-03-11T03:30")  # type: ignore[no-untyped-call]  # Just after a clock change.
+    control.send_keys("2035-03-11 03:30")  # Just after a clock change.
     screen.click("#zone")
     screen.press("UTC", "dialog")
-    assert control.get_attribute("value") == "2035-03-11T07:30"
+    screen.until("the time is in UTC", "return arguments[0].value === '2035-03-11 07:30:00'", control)
     screen.press("Create job")
     screen.see("11 Mar 2035, 07:30:00", "main")

@@ -1,7 +1,7 @@
 // The Groups page: the limits of each concurrency group, and its running and waiting runs.
 
 import { element } from "../lib/dom.js";
-import { request } from "../lib/api.js";
+import { write } from "../lib/api.js";
 import { identity, may } from "../lib/identity.js";
 import { toast } from "../components/dialogs.js";
 import { badge } from "../components/states.js";
@@ -42,7 +42,7 @@ export function showGroups(page) {
       omitted: group || identity()?.team ? ["paused", "team"] : ["paused"],
       overrides: { team: { wide: true } },
       values: group ?? { team: page.query.get("team") },
-      async save({ name = group.name, team = group?.team, ...limits }) {
+      async save({ name = group.name, team = group?.team ?? identity()?.team, ...limits }) {
         await put(pathOf(name), { team, ...limits }, group?.version ?? 0, group ? null : "name").finally(reload);
         toast(`Saved group ${name}.`);
       },
@@ -50,7 +50,7 @@ export function showGroups(page) {
   }
 
   async function toggle({ name, team, paused }) {
-    await request("POST", `${pathOf(name)}:${paused ? "resume" : "pause"}`, { query: { team } }).finally(reload);
+    await write("POST", `${pathOf(name)}:${paused ? "resume" : "pause"}`, undefined, { query: { team } }).finally(reload);
     toast(paused ? `Resumed group ${name}.` : `Paused group ${name}. Its runs wait until you resume it.`);
   }
 

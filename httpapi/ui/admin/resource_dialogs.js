@@ -1,10 +1,10 @@
 // The dialogs that create, edit and delete a resource.
 
 import { element, uniqueId } from "../lib/dom.js";
-import { loadOpenApi, Problem, request } from "../lib/api.js";
-import { busy, confirmAction, toast } from "../components/dialogs.js";
+import { loadOpenApi, Problem, write } from "../lib/api.js";
+import { busy, confirmAction, toast, toastFailure } from "../components/dialogs.js";
 import { errorNotice } from "../components/problems.js";
-import { at, bodyOf, showAtFields } from "../form/body.js";
+import { at, bodyOf, parseTimes, showAtFields } from "../form/body.js";
 import { FieldError, FormField } from "../form/form_field.js";
 import { grid, zones } from "../form/layout.js";
 import { specsOf } from "../form/schema.js";
@@ -42,6 +42,7 @@ export async function showForm(page, { title, verb, schema, extra = [], omitted,
   async function send() {
     summary.replaceChildren();
     for (const field of fields) field.showError(null);
+    await parseTimes(fields);
     const body = bodyOf(fields);
     try {
       if (body !== null) {
@@ -51,7 +52,7 @@ export async function showForm(page, { title, verb, schema, extra = [], omitted,
     } catch (problem) {
       const errors = showAtFields(fields, problem.errors);
       const isAtFields = problem.errors?.length > 0 && errors.length === 0;
-      if (!dialog.open) toast(problem.message, "bad");
+      if (!dialog.open) toastFailure(problem);
       else if (!isAtFields) summary.replaceChildren(errorNotice({ message: problem.message, outcome: problem.outcome, errors }));
     }
     const invalid = fields.filter((field) => field.control.hasAttribute("aria-invalid"));
@@ -98,9 +99,9 @@ export function confirmDelete({ path, query, version, done, onConflict, ...dialo
   return confirmAction({ ...dialog, danger: true, act });
 }
 
-async function conditional(method, path, options, version, errors) {
+async function conditional(method, path, { body, query }, version, errors) {
   try {
-    await request(method, path, { ...options, headers: version === undefined ? {} : { "If-Match": `"${version}"` } });
+    await write(method, path, body, { query, version: version === undefined ? null : `"${version}"` });
   } catch (problem) {
     throw problem.status === 412 ? new Problem({ status: 412, detail: CHANGED, errors }) : problem;
   }

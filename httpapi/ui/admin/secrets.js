@@ -28,7 +28,7 @@ export function showSecrets(page) {
       { title: "Reference", cell: (secret) => element("code", {}, `\${secret:${secret.name}}`) },
       { title: "Version", class: "column-number", cell: (secret) => String(secret.version) },
       { title: "Updated", class: "column-time", cell: (secret) => timeElement(secret.updated_at) },
-      ...(mayChange ? [actionsColumn((secret) => `${secret.team}/${secret.name}`, { Replace: edit, Delete: remove })] : []),
+      ...(mayChange ? [actionsColumn((secret) => `${secret.team}/${secret.name}`, { Replace: edit, Delete: remove }, (_, secret) => !may("editor", secret))] : []),
     ],
     create: mayChange && button("New secret", () => edit(null), { class: "primary" }),
     none: ["No secrets yet.", "Store a password or key here, and write ${secret:NAME} in a job instead of the value."],
@@ -43,7 +43,7 @@ export function showSecrets(page) {
       omitted: secret || identity()?.team ? ["team"] : [],
       overrides: OVERRIDES,
       values: { team: page.query.get("team") },
-      async save({ name = secret.name, team = secret?.team, value }) {
+      async save({ name = secret.name, team = secret?.team ?? identity()?.team, value }) {
         await put(pathOf(name), { team, value }, secret?.version ?? 0, secret ? null : "name").finally(reload);
         toast(`Saved secret ${name}. Attempts that start from now on use it.`);
       },

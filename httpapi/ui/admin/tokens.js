@@ -5,10 +5,8 @@ import { Problem, write } from "../lib/api.js";
 import { now } from "../lib/clock.js";
 import { timeElement } from "../lib/format.js";
 import { defaultTeam, identity, may } from "../lib/identity.js";
-import { fromLocalTime } from "../lib/timezone.js";
 import { forgetCredentials } from "../lib/token.js";
 import { badge } from "../components/states.js";
-import { FieldError } from "../form/form_field.js";
 import { closeButton, confirmDelete, showDialog, showForm } from "./resource_dialogs.js";
 import { actionsColumn, button, link, showList, soft, teamFilter } from "./resource_list.js";
 
@@ -16,7 +14,7 @@ const OVERRIDES = {
   name: { wide: true },
   role: { wide: true, options: ["viewer", "operator", "editor", "admin", "worker"].map((role) => [role, role]) },
   team: { hint: "The only team that the token can access. Leave empty for all teams." },
-  expires_at: { hint: "A time such as 2027-01-31 18:00. Without it or a lifetime, the token never expires.", read: readExpiry },
+  expires_at: { kind: "time", hint: "Without this time or a lifetime, the token never expires." },
   tags: { wide: true },
 };
 const NOT_REQUIRED = "This cluster does not require tokens, and creating one does not change that. To require them, use --auth tokens.";
@@ -84,16 +82,6 @@ function nameCell(token) {
 
 function expiryCell({ expires_at: at }) {
   return [timeElement(at, { missing: "never" }), at !== null && Date.parse(at) <= now() && badge("failed", "expired")];
-}
-
-/** Read a time in the display zone, or RFC 3339. */
-function readExpiry(input) {
-  const text = input.trim();
-  if (!text || /(Z|[+-]\d\d:\d\d)$/.test(text)) return text || null;
-  const local = /^\d{4}-\d\d-\d\d/.test(text) ? fromLocalTime(text.length === 10 ? `${text}T00:00` : text.replace(" ", "T")) : null;
-  const time = new Date(local ?? NaN).toJSON();
-  if (time === null) throw new FieldError("must be a time such as 2027-01-31 18:00");
-  return time;
 }
 
 function showOnce(page, created) {

@@ -22,7 +22,7 @@ export function activityCharts(page, team) {
     title: "Runs per minute",
     kind: "bars",
     series: Object.entries(RESULTS).map(([state, tone]) => {
-      const urlOf = () => runsUrl(state === "retried" ? { state: "retrying" } : { state, from: overview.total.start_at });
+      const urlOf = () => runsUrl({ ...(state === "retried" ? { retried: true } : { state }), from: overview.total.start_at });
       return { label: state, tone, urlOf, isRare: state !== "succeeded" && state !== "dead" };
     }),
   });

@@ -3,6 +3,7 @@
 import { element } from "../lib/dom.js";
 import { request } from "../lib/api.js";
 import { setClockJump } from "../lib/clock.js";
+import { rememberNodes } from "./connection_banner.js";
 
 /** The findings that a page need not repeat. */
 export const BANNER_CODES = ["cluster_paused", "clock_jump"];
@@ -15,7 +16,9 @@ function notice(text, command) {
 }
 
 /** Show or hide the banners for the cluster status. */
-export function showBanners({ pause, clock_jump: jump }) {
+export function showBanners(cluster) {
+  const { pause, clock_jump: jump } = cluster;
+  rememberNodes(cluster);
   setClockJump(jump?.offset_s ?? 0);
   const notices = [
     pause && notice(`The cluster is paused, so no job starts${pause.reason ? `: ${pause.reason}` : ""}. To resume it, run `, "horae cluster resume"),

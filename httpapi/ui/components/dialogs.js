@@ -1,7 +1,7 @@
 // Confirmation dialogs and toast messages.
 
 import { element, uniqueId } from "../lib/dom.js";
-import { errorNotice } from "./problems.js";
+import { errorNotice, errorText } from "./problems.js";
 
 const TOAST_MS = 7000;
 
@@ -26,20 +26,27 @@ export function confirmAction({ title, message, verb, danger = false, reason = n
   );
   const dialog = element("dialog", { "aria-labelledby": id }, form);
   let result;
-  form.addEventListener("submit", async (event) => {
-    event.preventDefault();
+  let work = null;
+  const attempt = async () => {
+    problem.replaceChildren();
     try {
-      result = await busy(submit, () => act(input?.value.trim() || null));
+      result = await act(input?.value.trim() || null);
       dialog.close();
     } catch (error) {
-      problem.replaceChildren(errorNotice(error));
+      if (dialog.open) problem.replaceChildren(errorNotice(error));
+      else toastFailure(error);
     }
+  };
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    busy(submit, () => (work = attempt()));
   });
   document.body.append(dialog);
   dialog.showModal();
   return new Promise((resolve) => {
-    dialog.addEventListener("close", () => {
+    dialog.addEventListener("close", async () => {
       dialog.remove();
+      await work; // Closing the dialog does not take back a request that was sent.
       resolve(result);
     });
   });
@@ -58,11 +65,20 @@ export async function busy(button, act) {
   }
 }
 
-/** Show a message for a few seconds. */
+/** Show a message. One with the tone "bad" stays until the user closes it, and any other for a few seconds. */
 export function toast(message, tone = "good") {
-  const note = element("div", { class: `toast tone-${tone}` }, message);
-  document.getElementById("toasts").append(note);
-  setTimeout(() => note.remove(), TOAST_MS);
+  const remove = () => note.remove();
+  const close = tone === "bad" && element("button", { type: "button", class: "small", "aria-label": "Close the message", on: { click: remove } }, "Close");
+  const note = element("div", { class: `toast tone-${tone}` }, message, close);
+  const toasts = document.getElementById("toasts");
+  for (const earlier of toasts.querySelectorAll(".tone-bad")) if (earlier.isEqualNode(note)) earlier.remove();
+  toasts.append(note);
+  if (!close) setTimeout(remove, TOAST_MS);
+}
+
+/** Report a failed action that has no open dialog or form to show it in. */
+export function toastFailure(problem) {
+  toast(errorText(problem), "bad");
 }
 
 /** Run `act` when the button is clicked, and show any error in a toast. Returns the button. */
@@ -71,8 +87,19 @@ export function withAction(button, act) {
     try {
       await busy(button, act);
     } catch (error) {
-      toast(error.message, "bad");
+      toastFailure(error);
     }
   });
   return button;
 }
+
+// The first click of a double click may open a dialog or redraw a row. The second would then press another button.
+document.addEventListener(
+  "click",
+  (event) => {
+    if (event.detail < 2 || !event.target.closest?.("button")) return;
+    event.preventDefault();
+    event.stopPropagation();
+  },
+  { capture: true },
+);

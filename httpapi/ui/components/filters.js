@@ -1,7 +1,7 @@
 // A filter bar whose values are kept in the page's URL, so that reload, Back and shared links work.
 
 import { element } from "../lib/dom.js";
-import { fromLocalTime, toLocalTime } from "../lib/timezone.js";
+import { TimeInput } from "./time_input.js";
 
 const DEBOUNCE_MS = 250;
 
@@ -15,7 +15,7 @@ const DEBOUNCE_MS = 250;
  * Returns {root, values(), set(changes), clear(), suggest(name, values)}. `values()` omits empty fields, so it can be passed
  * to the API as the query. `suggest` offers completions in a text field. */
 export function filterBar(page, fields, onChange = () => {}) {
-  const controls = new Map(fields.map((field) => [field.name, controlOf(field)]));
+  const controls = new Map(fields.map((field) => [field.name, (field.type === "time" ? timeControlOf : controlOf)(field)]));
   const root = element("search", { class: "filters" }, [...controls.values()].map((control) => control.root));
   for (const [name, control] of controls) control.write(page.query.getAll(name));
   let applied = values();
@@ -44,7 +44,10 @@ export function filterBar(page, fields, onChange = () => {}) {
     apply();
   }
 
-  root.addEventListener("change", (event) => apply({ typed: event.target.type === "search" }));
+  root.addEventListener("change", async ({ target }) => {
+    await [...controls.values()].find((control) => control.root.contains(target)).parse?.();
+    apply({ typed: target.type === "search" });
+  });
   root.addEventListener("input", (event) => {
     if (event.target.type !== "search") return;
     clearTimeout(timer);
@@ -59,10 +62,10 @@ export function filterBar(page, fields, onChange = () => {}) {
   };
 }
 
-function controlOf({ name, label, type = "text", options = [], placeholder = label, multiple = false, hasCaption = type === "time" }) {
+function controlOf({ name, label, type = "text", options = [], placeholder = label, multiple = false, hasCaption = false }) {
   const id = `filter-${name}`;
   const suggestions = type === "text" ? element("datalist", { id: `${id}-values` }) : null;
-  const attributes = type === "time" ? { type: "datetime-local" } : { type, placeholder, list: suggestions?.id };
+  const attributes = { type, placeholder, list: suggestions?.id };
   const input =
     type === "select"
       ? element("select", { id }, options.map(([value, text]) => element("option", { value }, text)))
@@ -73,16 +76,35 @@ function controlOf({ name, label, type = "text", options = [], placeholder = lab
     root: element("div", { class: `filter filter-${type}` }, caption, input, suggestions),
     suggestions,
     read() {
-      if (type === "time") return fromLocalTime(input.value);
       if (multiple && input.value === written.text) return written.items;
       return multiple ? input.value.split(",").map((item) => item.trim()).filter(Boolean) : input.value.trim();
     },
     write(items) {
       const [first = ""] = items;
-      if (type === "time") input.value = Number.isNaN(Date.parse(first)) ? "" : toLocalTime(first);
-      else if (type === "select") select(input, items.join(","));
+      if (type === "select") select(input, items.join(","));
       else input.value = multiple ? items.join(", ") : first;
       written = { text: input.value, items };
+    },
+  };
+}
+
+/** A text that is no time is marked, and the list keeps the time that it had. */
+function timeControlOf({ name, label }) {
+  const time = new TimeInput({ id: `filter-${name}`, "aria-describedby": `filter-${name}-error` });
+  const error = element("p", { class: "field-error", id: `filter-${name}-error`, "aria-live": "polite", hidden: true });
+  const showError = (message) => {
+    error.hidden = message === null;
+    error.textContent = message === null ? "" : `Not applied: ${message}`;
+    time.control.ariaInvalid = message === null ? null : "true";
+  };
+  const caption = element("label", { for: time.control.id, class: "soft" }, label, time.zoneNote);
+  return {
+    root: element("div", { class: "filter filter-time" }, caption, time.control, error),
+    parse: () => time.parse().then(() => showError(null), (problem) => showError(problem.message)),
+    read: () => time.instant,
+    write([instant]) {
+      time.show(instant);
+      showError(null);
     },
   };
 }

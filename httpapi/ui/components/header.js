@@ -6,6 +6,7 @@ import { request } from "../lib/api.js";
 import { defaultTeam, hasSession, identity, ownTeams } from "../lib/identity.js";
 import { browserZone, displayZone, isZone, offsetText, setDisplayZone, zoneNames } from "../lib/timezone.js";
 import { forgetCredentials, selectTeam, token } from "../lib/token.js";
+import { withoutPrefix } from "../lib/urls.js";
 import { toast } from "./dialogs.js";
 
 const menu = document.getElementById("menu");
@@ -13,10 +14,13 @@ const zoneButton = document.getElementById("zone");
 const teamSelect = document.getElementById("own-team");
 const signOutButton = document.getElementById("sign-out");
 
-/** Update the header for the page with this route name. */
-export function updateHeader(pageName) {
+/** Update the header for the page with this route name. `mayOpen(path)` says which links to offer. */
+export function updateHeader(pageName, mayOpen) {
   menu.open = false;
-  for (const link of document.querySelectorAll(".bar [data-page]")) link.ariaCurrent = link.dataset.page === pageName ? "page" : null;
+  for (const link of document.querySelectorAll(".bar [data-page]")) {
+    link.ariaCurrent = link.dataset.page === pageName ? "page" : null;
+    link.hidden = !mayOpen(withoutPrefix(link.pathname));
+  }
   const zone = displayZone();
   zoneButton.replaceChildren(element("span", {}, "Times in "), zone);
   zoneButton.ariaLabel = `Times in ${zone}`;

@@ -21,8 +21,9 @@ export async function redrive(run, subject, changed) {
     toast(`Redrove ${subject}.`);
     await changed();
   };
-  if (!run.reason?.startsWith("lost")) return act();
-  const message = "Its result was lost, so it may already have done its work. Check its target first.";
+  const isUnknown = run.reason?.startsWith("lost") || ["lost", "timed_out"].includes(run.attempts.at(-1)?.outcome);
+  if (!isUnknown) return act();
+  const message = "Its result is unknown, so it may already have done its work. Check its target first.";
   return confirmAction({ title: `Redrive ${subject}?`, message, verb: "Redrive", act });
 }
 

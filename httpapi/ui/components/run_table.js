@@ -5,7 +5,7 @@ import { now } from "../lib/clock.js";
 import { runUrl } from "../lib/urls.js";
 import { badge } from "./states.js";
 import { row, table } from "./table.js";
-import { count, duration, durationOf, formatTime, startDelayOf, timeElement } from "../lib/format.js";
+import { count, duration, durationElement, formatTime, startDelayOf, timeElement } from "../lib/format.js";
 
 const LATE_MS = 5000; // As in node/explain/evidence.py.
 
@@ -33,7 +33,7 @@ export function runRow(run, explain) {
     element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, timeElement(run.due_at)),
     badge(run.state),
     millis(startDelayOf(run)),
-    millis(durationOf(run)),
+    durationElement(run),
     [detailsOf(reasonOf(run), notes), needsExplanation(run) && whyButton(run, explain)],
   ]);
 }

@@ -1,5 +1,6 @@
 // The API explorer at /docs: Swagger UI, which index.html loads as the global SwaggerUIBundle.
 
+import { newIdempotencyKey } from "../lib/repeats.js";
 import { token } from "../lib/token.js";
 import { withPrefix } from "../lib/urls.js";
 
@@ -34,6 +35,17 @@ function plugin({ React }) {
   };
 }
 
+const keysByBody = new Map();
+
+/** Give a create the key of its body, so that executing it again returns the same job, and an edited one a new job. */
+function withCreateKey(request) {
+  const isCreate = request.method === "POST" && new URL(request.url).pathname.endsWith("/v1/jobs");
+  if (!isCreate || request.body?.includes('"idempotency_key"')) return request;
+  if (!keysByBody.has(request.body)) keysByBody.set(request.body, newIdempotencyKey());
+  request.headers["Idempotency-Key"] ??= keysByBody.get(request.body);
+  return request;
+}
+
 function followColourScheme() {
   const dark = matchMedia("(prefers-color-scheme: dark)");
   dark.onchange = () => document.documentElement.classList.toggle("dark-mode", dark.matches);
@@ -48,6 +60,7 @@ async function start() {
     // Send requests to the address in the browser, which may differ from the node's --public-url.
     spec: { ...(await response.json()), servers: [{ url: location.origin + withPrefix("/").slice(0, -1) }] },
     plugins: [plugin],
+    requestInterceptor: withCreateKey,
     queryConfigEnabled: false,
     validatorUrl: null,
     deepLinking: true,

@@ -1,10 +1,16 @@
 // Conversion between form fields and a request's JSON.
 
+import { isMap, toJson } from "../lib/json.js";
 import { FieldError } from "./form_field.js";
 
 /** Return the value at a dotted path, or undefined. */
 export function at(body, path) {
   return path.split(".").reduce((value, name) => value?.[name], body);
+}
+
+/** Wait until the time fields have the values of their texts. Call this before bodyOf(). */
+export async function parseTimes(fields) {
+  await Promise.all(fields.filter((field) => field.time).map((field) => field.parseTime()));
 }
 
 /** Return the request body for the fields, omitting empty and default values. If any field is invalid, show its error
@@ -34,27 +40,13 @@ function put(body, path, value) {
   place[last] = value;
 }
 
-/** Return the merge patch (RFC 7396) from `before` to `after`, or undefined if they are equal. */
-export function patchOf(before, after) {
-  if (isMap(before) && isMap(after)) {
-    const patch = {};
-    for (const name of new Set([...Object.keys(before), ...Object.keys(after)])) {
-      const change = name in after ? patchOf(before[name], after[name]) : null;
-      if (change !== undefined) patch[name] = change;
-    }
-    return Object.keys(patch).length ? patch : undefined;
-  }
-  return JSON.stringify(before) === JSON.stringify(after) ? undefined : after;
-}
-
-function isMap(value) {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
-}
-
-/** Return true if the value contains a null, which a merge patch would treat as a removal. */
-export function hasInnerNull(value) {
-  if (typeof value !== "object" || value === null) return value === null;
-  return !Array.isArray(value) && Object.values(value).some(hasInnerNull);
+/** Return `stored` with the changes that the user made from `before` to `after`. What the form does not show is kept. */
+export function withChanges(stored, before, after) {
+  if (toJson(before) === toJson(after)) return stored;
+  if (!isMap(stored) || !isMap(before) || !isMap(after)) return after;
+  const names = new Set([stored, before, after].flatMap(Object.keys));
+  const member = (map, name) => (Object.hasOwn(map, name) ? map[name] : undefined);
+  return Object.fromEntries([...names].map((name) => [name, withChanges(...[stored, before, after].map((map) => member(map, name)))]));
 }
 
 /** Show API errors next to their fields, and return those that have no field. */

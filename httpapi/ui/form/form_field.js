@@ -1,7 +1,8 @@
 // A form field: its label, control, hint and error, and the conversion between its text and JSON.
 
 import { element, uniqueId } from "../lib/dom.js";
-import { displayZone, fromLocalTime, toLocalTime } from "../lib/timezone.js";
+import { JsonText } from "../lib/json.js";
+import { TimeInput } from "../components/time_input.js";
 
 /** An invalid field value. The message is shown next to the field. */
 export class FieldError extends Error {}
@@ -9,34 +10,28 @@ export class FieldError extends Error {}
 const AS_JSON = { kind: "json", rows: 6, hint: "Shown as JSON because a value is empty, or has line breaks or surrounding spaces." };
 
 export class FormField {
+  #timeError = null;
+
   constructor(baseSpec, value) {
     const spec = isLostInLines(baseSpec, value) ? { ...baseSpec, ...AS_JSON } : baseSpec;
     this.spec = spec;
     const id = uniqueId(spec.path.replaceAll(".", "-"));
-    this.control = controlOf(spec, id, value ?? spec.fallback ?? null);
+    this.time = spec.kind === "time" ? new TimeInput({ id, required: spec.required === true }, value) : null;
+    this.control = this.time?.control ?? controlOf(spec, id, value ?? spec.fallback ?? null);
     this.control.name = spec.path;
     this.error = element("p", { class: "field-error", id: `${id}-error`, hidden: true });
     const hint = spec.hint ? element("p", { class: "hint", id: `${id}-hint` }, spec.hint) : null;
     this.control.setAttribute("aria-describedby", [`${id}-error`, hint?.id].filter(Boolean).join(" "));
     const mark = spec.required ? element("span", { class: "soft" }, " required") : null;
-    const label = element("label", { for: id }, spec.kind === "flag" ? [this.control, spec.label] : [spec.label, mark]);
+    const label = element("label", { for: id }, spec.kind === "flag" ? [this.control, spec.label] : [spec.label, mark, this.time?.zoneNote]);
     const classes = `field${spec.wide ? " wide" : ""}${spec.kind === "flag" ? " check" : ""}`;
     this.root = element("div", { class: classes }, spec.kind !== "set" && label, spec.kind !== "flag" && this.control, hint, this.error);
     this.control.addEventListener("input", () => this.showError(null));
-    if (spec.kind === "time") this.#trackTime(value ?? null, label);
   }
 
-  /** Keep the instant apart from its text, so that neither a zone switch nor saving an untouched field changes it. */
-  #trackTime(instant, label) {
-    const zone = element("span", { class: "soft" });
-    label.append(zone);
-    this.instant = instant;
-    this.control.addEventListener("input", () => (this.instant = fromLocalTime(this.control.value)));
-    this.showInZone = () => {
-      this.control.value = this.instant === null ? "" : toLocalTime(this.instant);
-      zone.textContent = `, in ${displayZone()}`;
-    };
-    this.showInZone();
+  /** Have the node read the text of a time field. Until then, `value` is that of the previous text. */
+  async parseTime() {
+    this.#timeError = await this.time.parse().then(() => null, (problem) => new FieldError(problem.message));
   }
 
   get path() {
@@ -46,7 +41,8 @@ export class FormField {
   /** The JSON value, or null if the field is empty. Throws FieldError if it is invalid. */
   get value() {
     if (this.spec.kind === "flag") return this.control.checked;
-    if (this.spec.kind === "time") return this.instant;
+    if (this.#timeError) throw this.#timeError;
+    if (this.time) return this.time.instant;
     if (this.spec.kind === "set") return readSet(this.control, this.spec);
     return (this.spec.read ?? READERS[this.spec.kind])(this.control.value, this.spec);
   }
@@ -73,7 +69,6 @@ function controlOf(spec, id, value) {
   const attributes = { id, required: spec.required === true, autocomplete: "off", "aria-required": spec.required ? "true" : null };
   if (spec.kind === "flag") return element("input", { id, type: "checkbox", checked: value === true });
   if (spec.kind === "choice") return element("select", { id }, spec.options.map(([one, label]) => element("option", { value: one, selected: one === (value ?? "") }, label)));
-  if (spec.kind === "time") return element("input", { ...attributes, type: "datetime-local", step: 1 });
   if (spec.kind === "set") return setControl(spec, id, value);
   const text = WRITERS[spec.kind](value);
   // A password input would drop the line breaks of a key, and make the browser offer to save the value.
@@ -137,18 +132,20 @@ const READERS = {
     return lines.length > 1 ? lines : (lines[0] ?? null);
   },
   pairs: (text) => {
-    const pairs = {};
+    const pairs = new Map();
     for (const line of text.split("\n").filter((part) => part.trim())) {
       const sign = line.indexOf("=");
       if (sign <= 0) throw new FieldError(`“${line.trim()}” must be NAME=VALUE`);
-      pairs[line.slice(0, sign).trim()] = line.slice(sign + 1).trim();
+      const name = line.slice(0, sign).trim();
+      if (pairs.has(name)) throw new FieldError(`has ${name} twice`);
+      pairs.set(name, line.slice(sign + 1).trim());
     }
-    return Object.keys(pairs).length ? pairs : null;
+    return pairs.size ? Object.fromEntries(pairs) : null;
   },
   json: (text, spec) => {
     if (!text.trim()) return null;
     try {
-      return JSON.parse(text);
+      return JSON.parse(text) === null ? null : new JsonText(text);
     } catch (error) {
       throw new FieldError(`is not valid JSON: ${error.message}. ${spec.remedy ?? ""}`.trim());
     }

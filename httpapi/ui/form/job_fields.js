@@ -11,6 +11,8 @@ const TIMING = ["starts_at", "ends_at", "interval_mode", "jitter_s", "exclude_ca
 const OVERRIDES = {
   schedule: { kind: "lines", isList: false, required: true, hint: "A cron expression such as 0 9 * * MON-FRI, or @hourly, or @every 5m. One per line." },
   run_at: { kind: "time", required: true, hint: "The job runs once, at this time." },
+  starts_at: { kind: "time" },
+  ends_at: { kind: "time" },
   run_in: { required: true, hint: "The job runs once, this long after you save it, such as 90s, 1h30m or 3d." },
   tz: { list: "zones", implied: ["UTC"] },
   timeout_s: { implied: [60, 3600] },

@@ -1,15 +1,15 @@
 // The form for creating or editing a job, with a live preview of its schedule. All but the required fields are folded away.
 
 import { element, uniqueId } from "../lib/dom.js";
-import { at, bodyOf, showAtFields } from "./body.js";
-import { busy } from "../components/dialogs.js";
+import { at, bodyOf, parseTimes, showAtFields } from "./body.js";
+import { busy, toastFailure } from "../components/dialogs.js";
 import { FormField } from "./form_field.js";
 import { grid, hasValues, zones } from "./layout.js";
 import { livePreview } from "./live_preview.js";
 
 export class JobForm {
   /** `specs` comes from jobFields, and `job` has the initial values. `save(body)` throws a Problem if the API rejects it. */
-  constructor({ specs, job, verb, jobId = null, save, cancelUrl, signal }) {
+  constructor({ specs, job, verb, save, cancelUrl, signal }) {
     this.save = save;
     const field = (spec) => new FormField(spec, at(job, spec.path));
     this.name = field(specs.name);
@@ -28,7 +28,7 @@ export class JobForm {
     this.type = field(specs.type);
     this.summary = element("div", { role: "alert" });
     this.submitButton = element("button", { type: "submit", class: "primary" }, verb);
-    this.root = this.#layout({ jobId, cancelUrl, signal });
+    this.root = this.#layout({ job, cancelUrl, signal });
     this.root.addEventListener("submit", (event) => {
       event.preventDefault();
       busy(this.submitButton, () => this.#submit());
@@ -36,13 +36,18 @@ export class JobForm {
   }
 
   /** Show the form's times in the current display zone, and keep what the user has entered. */
-  showInZone() {
-    for (const field of [this.runAt, ...this.timing, ...this.more]) field.showInZone?.();
+  async showInZone() {
+    await Promise.all([this.runAt, ...this.timing].map((field) => field.time?.showInZone()));
     this.preview.refresh();
   }
 
   get isOnce() {
     return this.when !== this.schedule;
+  }
+
+  /** The fields that decide when the job runs. */
+  get timeFields() {
+    return [this.when, this.zone, ...this.timing];
   }
 
   /** The fields that apply to the selected schedule mode and target type. */
@@ -56,11 +61,11 @@ export class JobForm {
     return body === null ? null : { ...body, target: { type: this.type.value, ...body.target } };
   }
 
-  #layout({ jobId, cancelUrl, signal }) {
+  #layout({ job, cancelUrl, signal }) {
     // The values that a new job starts with, such as the user's team and time zone, do not open a section.
-    const fold = (title, fields, content = grid(fields)) => element("details", { open: jobId !== null && hasValues(fields) }, element("summary", {}, title), content);
+    const fold = (title, fields, content = grid(fields)) => element("details", { open: "job_id" in job && hasValues(fields) }, element("summary", {}, title), content);
     const isOptional = (field) => !field.spec.required;
-    this.preview = livePreview({ form: this, jobId, signal });
+    this.preview = livePreview({ form: this, job, signal });
     return element(
       "form",
       { class: "job", novalidate: true },
@@ -114,6 +119,7 @@ export class JobForm {
   async #submit() {
     this.summary.replaceChildren();
     for (const field of this.fields) field.showError(null);
+    await parseTimes(this.fields);
     const body = this.body;
     if (body === null) {
       this.preview.refresh(); // restores the schedule's error message
@@ -123,6 +129,7 @@ export class JobForm {
     try {
       await this.save(body);
     } catch (problem) {
+      if (!this.root.isConnected) return toastFailure(problem); // The user has left the page.
       const others = showAtFields(this.fields, problem.errors);
       this.#showErrors(problem.message, others, problem.outcome === "indefinite");
     }

@@ -1,58 +1,60 @@
-// The schedule preview in the job form, updated as the user types.
+// The schedule preview in the job form, updated as the user types. The node computes it as a dry run of the save.
 
 import { element } from "../lib/dom.js";
-import { preview, Problem } from "../lib/api.js";
-import { everySecond } from "../lib/clock.js";
+import { request, Problem } from "../lib/api.js";
 import { previewOf } from "../components/preview.js";
-import { refreshCountdowns } from "../lib/format.js";
+import { newIdempotencyKey } from "../lib/repeats.js";
+import { bodyOf, parseTimes, showAtFields } from "./body.js";
 
 const DEBOUNCE_MS = 250;
 const TICKS = 10;
 
-/** Create the preview for a JobForm. Returns {root, refresh}. */
-export function livePreview({ form, jobId, signal }) {
+/** Create the preview for a JobForm. `job` has the form's initial values. Returns {root, refresh}. */
+export function livePreview({ form, job, signal }) {
   const box = element("div", { class: "place", "aria-live": "polite", id: "preview" });
+  const note = (text) => element("p", { class: "soft" }, text);
+  // Stand-ins for the fields that do not affect the ticks, so that the preview works before they are filled in.
+  const rest = { name: job.name ?? newIdempotencyKey(), team: job.team, all_nodes: job.all_nodes, target: { type: "noop" } };
   let latestRequest = 0;
   let timer = null;
-  const anchors = form.timing.filter((field) => ["starts_at", "interval_mode"].includes(field.path));
 
   async function load() {
     const requestId = ++latestRequest;
-    const lines = form.schedule.value;
-    if (form.isOnce || lines === null) {
-      box.replaceChildren(element("p", { class: "soft" }, form.isOnce ? "The job runs once, at the specified time." : "Enter a schedule to preview it."));
-      return;
-    }
+    const fields = form.timeFields;
+    const isLatest = () => requestId === latestRequest && !signal.aborted;
     try {
-      const query = { schedule: lines, tz: form.zone.value, n: TICKS, job_id: jobId };
-      for (const field of anchors) query[field.path] = field.value;
-      const result = await preview(query, signal);
-      if (requestId !== latestRequest || signal.aborted) return;
-      form.schedule.showError(null);
-      form.zone.showError(null);
-      box.replaceChildren(...previewOf(result).filter(Boolean));
+      const content = await contentOf(fields, isLatest);
+      if (isLatest()) box.replaceChildren(...content.filter(Boolean));
     } catch (problem) {
-      if (requestId === latestRequest && !signal.aborted) showError(problem);
+      if (!(problem instanceof Problem)) throw problem;
+      if (isLatest()) box.replaceChildren(...failureOf(problem, fields));
     }
   }
 
-  function showError(problem) {
-    if (!(problem instanceof Problem)) throw problem;
-    const messages = [];
-    for (const { path, message } of problem.errors) {
-      const field = path.startsWith("tz") ? form.zone : path.startsWith("schedule") ? form.schedule : null;
-      field?.showError(message);
-      messages.push(`${path} ${message}`);
-    }
-    box.replaceChildren(element("p", { class: "text-bad" }, "Invalid schedule."), messages.length ? element("p", { class: "soft" }, messages.join("; ")) : element("p", { class: "soft" }, problem.message));
+  async function contentOf(fields, isLatest) {
+    if (!form.when.control.value.trim()) return [note(`Enter a ${form.isOnce ? "time" : "schedule"} to preview it.`)];
+    await parseTimes(fields);
+    const timing = bodyOf(fields);
+    if (timing === null) return [element("p", { class: "text-bad" }, "Invalid schedule.")];
+    const options = { query: { n: TICKS, job_id: job.job_id }, body: { ...rest, ...timing }, signal };
+    const preview = await (await request("POST", "/v1/jobs:preview", options)).json();
+    if (isLatest()) for (const field of fields) field.showError(null);
+    if (job.job_id) return previewOf(preview);
+    const isExample = timing.jitter_s || preview.schedule.some((line) => /\bH\b/.test(line));
+    return [...previewOf(preview), isExample && note("The H values and the jitter are examples. The job gets its own when it is created.")];
   }
 
   const refresh = () => {
     clearTimeout(timer);
     timer = setTimeout(load, DEBOUNCE_MS);
   };
-  for (const field of [form.schedule, form.zone, ...anchors]) field.control.addEventListener("input", refresh);
-  everySecond(() => refreshCountdowns(box), signal);
+  for (const field of [form.schedule, form.runAt, form.runIn, form.zone, ...form.timing]) field.control.addEventListener("input", refresh);
   load();
   return { refresh: load, root: element("section", { class: "card aside", "aria-label": "Schedule preview" }, element("h2", {}, "Preview"), box) };
+}
+
+function failureOf(problem, fields) {
+  const isInvalid = showAtFields(fields, problem.errors).length < problem.errors.length;
+  const details = problem.errors.map(({ path, message }) => `${path} ${message}`).join("; ");
+  return [element("p", { class: "text-bad" }, isInvalid ? "Invalid schedule." : "No preview is available."), element("p", { class: "soft" }, details || problem.message)];
 }

@@ -1,7 +1,9 @@
 // Bulk actions on jobs: one dialog that counts the jobs, asks for confirmation, shows progress and lists the failures.
 
 import { element } from "../lib/dom.js";
-import { jobPath, LIST_LIMIT_MAX, newIdempotencyKey, read, write } from "../lib/api.js";
+import { jobPath, LIST_LIMIT_MAX, read, write } from "../lib/api.js";
+import { newIdempotencyKey } from "../lib/repeats.js";
+import { leaving } from "../lib/token.js";
 import { sleep } from "../lib/clock.js";
 import { count } from "../lib/format.js";
 import { jobUrl } from "../lib/urls.js";
@@ -30,7 +32,7 @@ export const ACTIONS = [
     verb: "Resume",
     done: "resumed",
     role: "operator",
-    message: "Each job continues with its next tick. Ticks that are already due are dropped.",
+    message: "Each job continues with its next tick. The ticks of the pause are skipped.",
     skips: (job) => job.state !== "paused",
     skipped: "not paused",
     send: (id, key) => write("POST", jobPath(id, ":resume"), {}, { key }),
@@ -52,12 +54,12 @@ export const ACTIONS = [
   },
 ];
 
-/** Apply an action to `jobs`, or if that is null, to the jobs that match `query` before the user confirms.
- * Resolves when the dialog closes: to true if any request was sent. */
-export function bulkAction(action, { jobs, query, signal }) {
+/** Apply an action to `jobs`, or if that is null, to the jobs that match `query` before the user confirms, except
+ * those whose IDs are in the set `excluded`. Resolves when the dialog closes: to true if any request was sent. */
+export function bulkAction(action, { jobs, query, excluded, signal }) {
   const dialog = new BulkDialog(action);
   signal.addEventListener("abort", () => dialog.root.close());
-  dialog.start(jobs, query);
+  dialog.start(jobs, query, excluded);
   return new Promise((resolve) => dialog.root.addEventListener("close", () => resolve(dialog.hasStarted)));
 }
 
@@ -87,9 +89,9 @@ class BulkDialog {
     this.root.showModal();
   }
 
-  async start(jobs, query) {
+  async start(jobs, query, excluded) {
     try {
-      this.#confirm(jobs ?? (await this.#findJobs(query)));
+      this.#confirm(jobs ?? (await this.#findJobs(query, excluded)));
     } catch (problem) {
       if (this.root.open) this.#show("The jobs could not be listed", errorNotice(problem));
     }
@@ -109,13 +111,13 @@ class BulkDialog {
     (form.querySelector("input") ?? close).focus();
   }
 
-  async #findJobs(query) {
+  async #findJobs(query, excluded) {
     const [jobs, status] = [new Map(), element("p", {}, "Searching…")];
     this.#show("Counting the matching jobs", status, { leave: { label: "Cancel" } });
     let cursor;
     do {
       const { body } = await read("/v1/jobs", { query: { ...query, limit: LIST_LIMIT_MAX, cursor }, signal: this.#work.signal });
-      for (const { job_id, name, state } of body.items) jobs.set(job_id, { job_id, name, state });
+      for (const { job_id, name, state } of body.items) if (!excluded.has(job_id)) jobs.set(job_id, { job_id, name, state });
       status.textContent = `${count(jobs.size, "job")} so far…`;
       cursor = body.next_cursor;
     } while (cursor !== null);
@@ -161,7 +163,7 @@ class BulkDialog {
         status.textContent = `${progress.value} of ${jobs.length}${failures.length ? `, ${failures.length} failed` : ""}`;
       }
     };
-    addEventListener("beforeunload", (event) => event.preventDefault(), { signal: work.signal });
+    addEventListener("beforeunload", (event) => event.preventDefault(), { signal: AbortSignal.any([work.signal, leaving]) });
     await Promise.all(Array.from({ length: CONCURRENCY }, sendAll));
     work.abort();
     this.#report(failures, jobs.slice(next));
@@ -189,7 +191,7 @@ class BulkDialog {
     const [summary, rest] = [parts.join(", "), [...failures.map(({ job }) => job), ...untouched]];
     const warning = warningsOf({ effective: this.#isEffective, dropped_runs: this.#dropped });
     if (rest.length === 0 || !this.root.open) {
-      toast(`${summary}.${warning}`, rest.length || warning ? "warn" : "good");
+      toast(`${summary}.${warning}`, rest.length ? "bad" : warning ? "warn" : "good");
       this.root.close();
       return;
     }

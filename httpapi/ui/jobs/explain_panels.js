@@ -1,17 +1,13 @@
 // The explanations on the job page: the job's present state, and any time or run that the user asks about.
 
 import { element, keepFocus } from "../lib/dom.js";
-import { coalesce } from "../lib/clock.js";
-import { fromLocalTime, toLocalTime } from "../lib/timezone.js";
 import { explanationOf, readExplanation } from "../components/explanation.js";
+import { TimeInput } from "../components/time_input.js";
 import { failed, loading, place } from "../components/view.js";
 
-const RECHECK_MS = 10000;
-
-/** Create the panel for the present state. It rechecks a problem, whose cause can change without a run event. */
+/** Create the panel for the present state. */
 export function statusPanel(page, buttonOf) {
   const root = element("section", { class: "place", "aria-label": "Status" }, loading("the status"));
-  const recheck = coalesce(() => (document.hidden ? recheck() : refresh()), RECHECK_MS, page.signal);
   let shown = null;
   let latestRequest = 0;
 
@@ -20,7 +16,6 @@ export function statusPanel(page, buttonOf) {
     try {
       const explanation = await readExplanation(page.id, {}, page.signal);
       if (requestId !== latestRequest) return;
-      if (explanation.severity !== "ok") recheck();
       if (shown === JSON.stringify(explanation)) return;
       shown = JSON.stringify(explanation);
       keepFocus(root, () => root.replaceChildren(explanationOf(explanation, { buttonOf })));
@@ -36,26 +31,32 @@ export function statusPanel(page, buttonOf) {
 
 /** Create the "Explain a time" panel. Its question, `at` or `run_id`, is kept in the URL so that it can be shared. */
 export function questionPanel(page, buttonOf) {
-  const input = element("input", { id: "explain-at", type: "datetime-local", step: 1, required: true });
+  const time = new TimeInput({ id: "explain-at", required: true });
   const answer = element("div", { class: "place", tabindex: "-1", "aria-live": "polite", hidden: true });
 
   function ask(query) {
-    input.value = Number.isNaN(Date.parse(query.at)) ? "" : toLocalTime(query.at);
+    time.show(query.at);
     history.replaceState(null, "", `?${new URLSearchParams(query)}`);
     answer.hidden = false;
     const load = async () => explanationOf(await readExplanation(page.id, query, page.signal), { buttonOf });
     answer.replaceChildren(place("the explanation", load, page.signal));
   }
 
-  const submit = (event) => {
+  const submit = async (event) => {
     event.preventDefault();
-    ask({ at: fromLocalTime(input.value) ?? input.value });
+    try {
+      const at = await time.parse();
+      if (at !== null && !page.signal.aborted) ask({ at });
+    } catch (problem) {
+      answer.hidden = false;
+      answer.replaceChildren(element("p", { class: "field-error" }, problem.message));
+    }
   };
   const form = element(
     "form",
     { class: "head explain-time", on: { submit } },
-    element("h2", {}, element("label", { for: "explain-at" }, "Explain a time")),
-    input,
+    element("h2", {}, element("label", { for: "explain-at" }, "Explain a time", time.zoneNote)),
+    time.control,
     element("button", { type: "submit" }, "Explain"),
     element("span", { class: "soft" }, "Why did the job run late at that time, or not at all?"),
   );
@@ -64,7 +65,7 @@ export function questionPanel(page, buttonOf) {
   if (asked) ask({ [asked]: page.query.get(asked) });
   return {
     root,
-    refresh: () => answer.firstChild?.reload(),
+    refresh: () => answer.firstChild?.reload?.(),
     explainRun(runId) {
       ask({ run_id: runId });
       answer.focus({ preventScroll: true });

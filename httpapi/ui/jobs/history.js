@@ -2,6 +2,7 @@
 
 import { element, redraw } from "../lib/dom.js";
 import { jobPath, readItems } from "../lib/api.js";
+import { rereadRuns } from "../lib/reread_runs.js";
 import { runRow, runTable } from "../components/run_table.js";
 import { RUN_STATES } from "../components/states.js";
 import { empty, failed, loading } from "../components/view.js";
@@ -43,7 +44,7 @@ export class History {
     return this.#load({ cursor: null });
   }
 
-  /** Reload the newest runs and keep the older ones. */
+  /** Load the new runs, and update those that are shown. */
   refresh() {
     return this.#load({ cursor: null });
   }
@@ -52,11 +53,17 @@ export class History {
     const state = this.state.value;
     const refreshId = cursor === null ? ++this.latestRefresh : null;
     try {
-      const { body } = await readItems(jobPath(this.jobId, "/runs"), { query: { limit: PAGE, cursor, state }, signal: this.signal });
+      const path = jobPath(this.jobId, "/runs");
+      const { body } = await readItems(path, { query: { limit: PAGE, cursor, state }, signal: this.signal });
+      const page = new Map(body.items.map((run) => [run.run_id, run]));
+      const others = cursor === null ? [...this.runs.values()].filter((run) => !page.has(run.run_id)) : [];
+      const current = await rereadRuns(others, path, { state }, this.signal);
       if (state !== this.state.value || (cursor === null && refreshId !== this.latestRefresh)) return;
-      const isFirst = this.runs.size === 0;
-      for (const run of body.items) this.runs.set(run.run_id, run);
-      if (isFirst || cursor !== null) this.cursor = body.next_cursor;
+      if (this.runs.size === 0 || cursor !== null) this.cursor = body.next_cursor;
+      for (const [id, run] of [...page, ...current]) {
+        if (run === null || (state && run.state !== state)) this.runs.delete(id);
+        else this.runs.set(id, run);
+      }
       this.#draw();
     } catch (problem) {
       if (this.signal.aborted) return;
@@ -66,7 +73,7 @@ export class History {
   }
 
   #draw() {
-    const runs = [...this.runs.values()].filter((run) => !this.state.value || run.state === this.state.value);
+    const runs = [...this.runs.values()];
     runs.sort((a, b) => (a.due_at < b.due_at ? 1 : a.due_at > b.due_at ? -1 : a.run_id < b.run_id ? 1 : -1));
     this.more.hidden = this.cursor === null;
     this.charts.update(runs);

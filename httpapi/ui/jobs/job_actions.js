@@ -3,17 +3,17 @@
 import { element } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { may } from "../lib/identity.js";
-import { fromLocalTime, displayZone } from "../lib/timezone.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
-import { newIdempotencyKey, jobPath, write } from "../lib/api.js";
+import { jobPath, write } from "../lib/api.js";
 import { withAction, confirmAction, toast } from "../components/dialogs.js";
+import { TimeInput } from "../components/time_input.js";
 
 /** Return the action buttons that the user's role permits. `changed` is called after each change. */
 export function jobActions(job, { changed, go }) {
   const button = (message, attributes = {}) => element("button", { type: "button", "data-key": message, ...attributes }, message);
   const run = withAction(button("Run now"), () => runNow(job.job_id, go));
   const primary = (label, act) => withAction(button(label, { class: "primary" }), () => act(job.job_id, changed));
-  const toggle = job.state === "paused" ? primary("Resume", resume) : pauseButton();
+  const toggle = job.state === "paused" ? primary("Resume", resume) : button("Pause", { on: { click: confirmPause } });
   const edit = element("a", { class: "button", href: jobUrl(job.job_id, "/edit"), "data-key": "Edit" }, "Edit");
   const remove = button("Delete", { class: "danger" });
   remove.addEventListener("click", () => confirmDelete());
@@ -23,24 +23,20 @@ export function jobActions(job, { changed, go }) {
       : [may("operator", job) && [run, toggle], may("editor", job) && edit];
   return element("div", { class: "head-side" }, actions, may("editor", job) && remove);
 
-  function pauseButton() {
-    const pause = button("Pause");
-    const end = element("input", { id: "pause-until", type: "datetime-local" });
-    pause.addEventListener("click", () =>
-      confirmAction({
-        title: `Pause ${job.name}?`,
-        message: "No runs are scheduled until the job is resumed. Runs in progress continue.",
-        verb: "Pause job",
-        reason: "Reason (optional, visible to other users)",
-        fields: [element("label", { for: end.id }, `Resume automatically at (optional, ${displayZone()})`), end],
-        act: async (reason) => {
-          const until = fromLocalTime(end.value) ?? undefined;
-          showResult("Paused", await write("POST", jobPath(job.job_id, ":pause"), { reason, until }, { key: newIdempotencyKey() }));
-          changed();
-        },
-      }),
-    );
-    return pause;
+  function confirmPause() {
+    const end = new TimeInput({ id: "pause-until" });
+    confirmAction({
+      title: `Pause ${job.name}?`,
+      message: "No runs are scheduled until the job is resumed. Runs in progress continue.",
+      verb: "Pause job",
+      reason: "Reason (optional, visible to other users)",
+      fields: [element("label", { for: end.control.id }, "Resume automatically at (optional)", end.zoneNote), end.control],
+      act: async (reason) => {
+        const until = (await end.parse()) ?? undefined;
+        showResult("Paused", await write("POST", jobPath(job.job_id, ":pause"), { reason, until }));
+        changed();
+      },
+    });
   }
 
   function confirmDelete() {
@@ -59,12 +55,12 @@ export function jobActions(job, { changed, go }) {
 }
 
 export async function runNow(jobId, go) {
-  const created = await write("POST", jobPath(jobId, ":run"), {}, { key: newIdempotencyKey() });
+  const created = await write("POST", jobPath(jobId, ":run"), {});
   go(runUrl(created.run_id));
 }
 
 export async function resume(jobId, changed) {
-  showResult("Resumed", await write("POST", jobPath(jobId, ":resume"), {}, { key: newIdempotencyKey() }));
+  showResult("Resumed", await write("POST", jobPath(jobId, ":resume"), {}));
   changed();
 }
 
@@ -84,7 +80,7 @@ export function warningsOf({ effective, dropped_runs, already_started, warnings 
   const sentences = [
     dropped_runs && ` ${count(dropped_runs, "due run was", "due runs were")} dropped.`,
     already_started && " The run at the old time had already started.",
-    !effective && " An unreachable node may still start claimed runs for a few seconds.",
+    effective === false && " An unreachable node may still start claimed runs for a few seconds.",
     ...warnings.map((warning) => ` ${warning}`),
   ];
   return sentences.filter(Boolean).join("");

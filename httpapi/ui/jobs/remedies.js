@@ -10,8 +10,9 @@ import { cancel, redrive } from "../components/run_actions.js";
 import { release, resume, runNow } from "./job_actions.js";
 import { confirmRollback } from "./versions.js";
 
-/** Return a function that maps a command in this job's explanations to its button, or to null. `changed` is called after an action. */
-export function remedyButtons(jobId, { changed, go }) {
+/** Return a function that maps a command in this job's explanations to its button, or to null.
+ * `changed` is called after an action, and `team()` is the job's team. */
+export function remedyButtons(jobId, { changed, go, team }) {
   const onRun = (act) => async (runId) => {
     const { body: run } = await read(runPath(runId));
     await act(run, `the run due ${formatTime(run.due_at)}`, changed);
@@ -28,7 +29,7 @@ export function remedyButtons(jobId, { changed, go }) {
   return (command) => {
     const [, noun, verb, ...words] = command.split(" ");
     const [label, role, act] = remedies[`${noun} ${verb}`] ?? [];
-    if (!label || !may(role)) return null;
+    if (!label || !may(role, { team: team() })) return null;
     return withAction(element("button", { type: "button", class: "small", "data-key": `do ${command}` }, label), () => act(...words));
   };
 }

@@ -1,7 +1,7 @@
 // The "Changes" panel of the job page: who changed the job and how, and rollback.
 
 import { element } from "../lib/dom.js";
-import { jobPath, newIdempotencyKey, read, write } from "../lib/api.js";
+import { jobPath, read, write } from "../lib/api.js";
 import { timeElement } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { confirmAction, withAction } from "../components/dialogs.js";
@@ -68,7 +68,7 @@ export async function confirmRollback(jobId, number, changed) {
     ],
     verb: "Roll back",
     act: async () => {
-      showResult("Rolled back", await write("POST", jobPath(jobId, ":rollback"), { to_version: number }, { version, key: newIdempotencyKey() }));
+      showResult("Rolled back", await write("POST", jobPath(jobId, ":rollback"), { to_version: number }, { version }));
       changed();
     },
   });

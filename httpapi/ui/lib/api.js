@@ -1,11 +1,16 @@
 // API client. Every failure is thrown as a Problem, except the abort error of a page that was closed.
 
 import { syncClock } from "./clock.js";
+import { noteAnswer } from "./connection.js";
+import { parseJson, toJson } from "./json.js";
+import { withIdempotencyKey } from "./repeats.js";
 import { promptForToken, authorization, token } from "./token.js";
 import { withPrefix } from "./urls.js";
 
 /** The largest `limit` of a list. */
 export const LIST_LIMIT_MAX = 500;
+/** Longer than the node itself waits: for a quorum, and then for a change to take effect. */
+const TIMEOUT_MS = 30000;
 
 export class Problem extends Error {
   /** `errors` is a list of {path, message}. `outcome` is "indefinite" if a failed write may have been applied. */
@@ -23,10 +28,10 @@ export class Problem extends Error {
  * Resolves to {body, staleSeconds, version}. staleSeconds is 0 for current data, and null if the age is unknown. */
 export async function read(path, { query = {}, signal } = {}) {
   try {
-    return await parseResponse(await request("GET", path, { query, signal }));
+    return await parseResponse(await request("GET", path, { query, signal }), signal);
   } catch (problem) {
     if (!(problem instanceof Problem) || !problem.isNoQuorum) throw problem;
-    return parseResponse(await request("GET", path, { query: { ...query, consistency: "local" }, signal }));
+    return readLocal(path, { query, signal });
   }
 }
 
@@ -44,7 +49,7 @@ export async function readItems(path, { query = {}, signal } = {}, onProgress = 
 
 /** Read JSON from this node's replica, which is cheap enough to do for each row of a list. */
 export async function readLocal(path, { query = {}, signal } = {}) {
-  return parseResponse(await request("GET", path, { query: { ...query, consistency: "local" }, signal }));
+  return parseResponse(await request("GET", path, { query: { ...query, consistency: "local" }, signal }), signal);
 }
 
 let openApi = null;
@@ -60,20 +65,31 @@ export async function preview(query, signal) {
   return (await request("GET", "/v1/schedules:preview", { query, signal })).json();
 }
 
-async function parseResponse(response) {
+async function parseResponse(response, signal) {
   const stale = response.headers.get("Horae-Stale-Seconds");
   return {
-    body: await response.json(),
+    body: await bodyOf(response, { method: "GET", signal }),
     staleSeconds: stale === null ? 0 : Number.isNaN(Number(stale)) ? null : Number(stale),
     version: response.headers.get("ETag"),
   };
 }
 
-/** Send a write request. `key` is the idempotency key, and `version` the If-Match value. */
-export async function write(method, path, body, { version = null, key = null, signal } = {}) {
-  const headers = { ...(version ? { "If-Match": version } : {}), ...(key ? { "Idempotency-Key": key } : {}) };
-  const response = await request(method, path, { body, headers, signal });
-  return response.json();
+async function bodyOf(response, options) {
+  const text = await overNetwork(response.text(), options);
+  return text ? parseJson(text) : {};
+}
+
+/** Send a write request, which is safe to repeat. `version` is the If-Match value. `key` replaces the idempotency key. */
+export function write(method, path, body, { query, version = null, key = null, signal } = {}) {
+  return withIdempotencyKey(path, toJson([method, path, query ?? null, version, body ?? null]), async (ownKey, isRepeat) => {
+    const headers = { "Idempotency-Key": key ?? ownKey, ...(version && { "If-Match": version }) };
+    try {
+      return await bodyOf(await request(method, path, { query, body, headers, signal }), { method, signal });
+    } catch (problem) {
+      if (isRepeat && method === "DELETE" && problem.status === 404) return {}; // The earlier request has deleted it.
+      throw problem;
+    }
+  });
 }
 
 /** Send a bulk request until it has no cursor, and return a function that sums a field of the responses. */
@@ -83,43 +99,45 @@ export async function writeAll(path, body) {
   return (name) => responses.reduce((sum, response) => sum + response[name], 0);
 }
 
-/** Return a new idempotency key. crypto.randomUUID is available only on HTTPS and localhost. */
-export function newIdempotencyKey() {
-  return [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
-}
-
-/** Send a request and return its successful response. On 401, prompt for a token and retry, unless `prompt` is false. */
-export async function request(method, path, { query = {}, body, headers = {}, signal, prompt = true } = {}) {
-  const options = { method, signal, cache: "no-store", credentials: "same-origin", headers: { ...headers } };
+/** Send a request and return its successful response. On 401, prompt for a token and retry, unless `prompt` is false.
+ * The response must be complete within TIMEOUT_MS, unless it `isStream`. */
+export async function request(method, path, { query = {}, body, headers = {}, signal, prompt = true, isStream = false } = {}) {
+  const options = { method, cache: "no-store", credentials: "same-origin", headers: { ...headers } };
   if (body !== undefined) {
     options.headers["Content-Type"] = "application/json";
-    options.body = JSON.stringify(body);
+    options.body = toJson(body);
   }
   for (;;) {
     const [used, sentAt] = [token(), performance.now()];
-    const response = await send(buildUrl(path, query), { ...options, headers: { ...options.headers, ...authorization() } });
+    const limited = AbortSignal.any([signal, !isStream && AbortSignal.timeout(TIMEOUT_MS)].filter(Boolean));
+    const sent = fetch(withPrefix(buildUrl(path, query)), { ...options, signal: limited, headers: { ...options.headers, ...authorization() } });
+    const response = await overNetwork(sent, { method, signal });
     syncClock(response);
+    if (response.status < 500) noteAnswer(); // A higher status may come from a proxy.
     if (response.ok) return response;
     if (response.status === 401 && prompt && (await promptForToken(used, sentAt))) continue;
-    throw await problemOf(response);
+    throw await problemOf(response, method);
   }
 }
 
-async function send(url, options) {
+/** Wait for a part of a response, and turn a network error or a timeout into a Problem. */
+async function overNetwork(part, { method, signal }) {
   try {
-    return await fetch(withPrefix(url), options);
+    return await part;
   } catch (error) {
-    if (options.signal?.aborted) throw error;
-    const outcome = options.method === "GET" ? null : "indefinite";
-    throw new Problem({ detail: "The node is unreachable. Check that it is running and that the network is up.", outcome });
+    if (signal?.aborted) throw error;
+    const cause = error instanceof TypeError ? "The node is unreachable." : `The node did not answer within ${TIMEOUT_MS / 1000} s.`;
+    throw new Problem({ detail: `${cause} Check that it is running and that the network is up.`, outcome: method === "GET" ? null : "indefinite" });
   }
 }
 
-async function problemOf(response) {
+async function problemOf(response, method) {
   const body = await response.json().catch(() => ({}));
   const defaults = { 401: "A token is required.", 403: "The token does not permit this action.", 404: "Not found." };
   const detail = body.detail || defaults[response.status] || `The node returned status ${response.status}.`;
-  return new Problem({ ...body, status: response.status, detail });
+  // The error page of a proxy does not say whether the node got the request.
+  const outcome = method !== "GET" && response.status >= 500 ? "indefinite" : null;
+  return new Problem({ outcome, ...body, status: response.status, detail });
 }
 
 function buildUrl(path, query) {

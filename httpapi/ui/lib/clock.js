@@ -1,4 +1,4 @@
-// Server time, and the shared one-second timer. The timer only updates text and never sends requests.
+// Server time, and the shared one-second timer.
 
 const MIN_CORRECTION_MS = 2000;
 let offset = 0;

@@ -65,16 +65,29 @@ export function timeElement(iso, { missing = "–" } = {}) {
   return element("time", { datetime: iso, title: `${toLocalTime(iso)}${offsetText(iso)}` }, formatTime(iso));
 }
 
-/** Create a <time> element that counts down. refreshCountdowns() updates it. */
-export function countdown(iso) {
+/** The classes of the <time> elements that follow the clock, with their text for a distance from now. */
+const TICKING = { countdown: formatCountdown, elapsed: (ms) => wholeDuration(Math.min(ms, 0)) };
+
+function ticking(kind, iso) {
   if (!iso) return element("span", { class: "soft" }, "–");
-  const title = formatTime(iso);
-  return element("time", { datetime: iso, title, class: "countdown" }, formatCountdown(Date.parse(iso) - now()));
+  return element("time", { datetime: iso, title: formatTime(iso), class: kind }, TICKING[kind](Date.parse(iso) - now()));
 }
 
-export function refreshCountdowns(container) {
-  for (const node of container.querySelectorAll("time.countdown")) {
-    const text = formatCountdown(Date.parse(node.dateTime) - now());
+/** Create a <time> element that counts down. */
+export function countdown(iso) {
+  return ticking("countdown", iso);
+}
+
+/** Render the duration of an attempt, or of a run's last attempt. It counts up while that is running. */
+export function durationElement(run) {
+  if ((run.state ?? run.outcome) === "running") return ticking("elapsed", run.started_at);
+  return durationOf(run) === null ? "–" : duration(durationOf(run));
+}
+
+/** Update every countdown and elapsed time in the document. */
+export function refreshTickingTimes() {
+  for (const node of document.querySelectorAll("time.countdown, time.elapsed")) {
+    const text = TICKING[node.className](Date.parse(node.dateTime) - now());
     if (node.textContent !== text) node.textContent = text;
   }
 }

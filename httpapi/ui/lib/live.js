@@ -1,5 +1,7 @@
 // Live run updates: one event stream per page, and the connection indicator in the header.
 
+import { everySecond } from "./clock.js";
+import { isNodeSilent } from "./connection.js";
 import { follow } from "./stream.js";
 
 const LABELS = {
@@ -9,19 +11,22 @@ const LABELS = {
   paused: ["Paused", "Updates are paused while this tab is hidden."],
 };
 
-/** Until `signal` aborts, call `onRun(change)` for each run change, and `onGap()` if changes may have been missed. */
+const RELOAD_MS = 5000;
+let streamState = "off";
+
+/** Until `signal` aborts, call `onRun(change)` for each run change, and `onGap()` if changes may have been missed.
+ * Edits, pauses, dismissals and health have no events, so that is also the case every few seconds. */
 export function liveRuns({ query = {}, signal, onRun, onGap }) {
-  let wasHidden = false;
-  const state = (name) => {
-    show(name);
-    // There are no events for job changes, so reload after the tab was hidden.
-    if (name === "live" && wasHidden) onGap();
-    wasHidden = name === "paused" || (wasHidden && name !== "live");
-  };
+  let reloadedAt = performance.now();
+  everySecond(() => {
+    if (performance.now() - reloadedAt < RELOAD_MS || isNodeSilent()) return;
+    reloadedAt = performance.now();
+    onGap();
+  }, signal);
   follow("/v1/events", {
     query,
     signal,
-    onState: state,
+    onState: setState,
     onEvent: (event) => {
       if (event.name === "run") {
         onRun(event.data);
@@ -30,14 +35,21 @@ export function liveRuns({ query = {}, signal, onRun, onGap }) {
       }
     },
   });
-  signal.addEventListener("abort", () => show("off"));
+  signal.addEventListener("abort", () => setState("off"));
 }
 
-function show(state) {
+function setState(state) {
+  streamState = state;
+  show();
+}
+
+function show() {
+  const state = isNodeSilent() && streamState !== "off" ? "lost" : streamState;
   const indicator = document.getElementById("live");
   indicator.hidden = state === "off";
   if (indicator.dataset.state === state) return;
   indicator.dataset.state = state;
   [indicator.textContent, indicator.title] = LABELS[state] ?? ["", ""];
-  document.body.classList.toggle("not-live", state === "lost");
 }
+
+document.addEventListener("connection-changed", show);

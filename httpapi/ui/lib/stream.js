@@ -50,7 +50,7 @@ export async function follow(path, { query = {}, signal, onEvent, onState }) {
     };
     try {
       const headers = lastId === null ? {} : { "Last-Event-ID": lastId };
-      const response = await request("GET", path, { query, headers, signal: ended.signal });
+      const response = await request("GET", path, { query, headers, signal: ended.signal, isStream: true });
       onState("live", null);
       for await (const event of eventsOf(response, resetIdleTimer)) {
         if (event.name === "error") throw new Problem(event.data);

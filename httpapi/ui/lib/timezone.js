@@ -49,17 +49,15 @@ function offsetMs(time) {
   return -Date.parse(`1970-01-01T00:00${offsetText(time)}`);
 }
 
-/** Format a time in the display zone as "2026-12-26T07:35:00", which is also the value of a datetime-local input. */
+/** Format a time in the display zone as "2026-12-26T07:35:00". */
 export function toLocalTime(time) {
   return new Date(new Date(time).getTime() + offsetMs(time)).toISOString().slice(0, 19);
 }
 
-/** Convert a datetime-local value in the display zone to RFC 3339 in UTC, or null if it is not a time.
- * At a clock change, a repeated time is its first occurrence and a skipped time moves forward. */
-export function fromLocalTime(text) {
-  const wall = Date.parse(`${text}Z`);
-  if (Number.isNaN(wall)) return null;
-  const candidates = [wall - DAY_MS, wall + DAY_MS].map((near) => wall - offsetMs(near));
-  const instant = candidates.find((time) => time + offsetMs(time) === wall) ?? candidates[0];
-  return new Date(instant).toISOString().replace(".000Z", "Z");
+/** Return whether a clock change gives another instant the same local time in the display zone. */
+export function isRepeatedTime(time) {
+  const instant = new Date(time).getTime();
+  const wall = instant + offsetMs(instant);
+  const twins = [instant - DAY_MS, instant + DAY_MS].map((near) => wall - offsetMs(near));
+  return twins.some((twin) => twin !== instant && twin + offsetMs(twin) === wall);
 }

@@ -6,13 +6,53 @@ import { withPrefix, withoutPrefix } from "./urls.js";
 
 const KEY = "horae-token";
 const TEAM_KEY = "horae-team";
+const NOTICE_KEY = "horae-notice";
 const tabs = new BroadcastChannel(`horae-session${withPrefix("/")}`);
+const departure = new AbortController();
+/** The token of this page. One of another identity goes only to the storage, so that no request of this page can use it. */
+let current = sessionStorage.getItem(KEY);
+let compareIdentity = async () => "same";
 let hadSession = false;
 let pendingPrompt = null;
 let declinedAt = -Infinity;
 
+/** Aborts when the page is about to be replaced because another identity has signed in. */
+export const leaving = departure.signal;
+
 export function token() {
-  return sessionStorage.getItem(KEY);
+  return current;
+}
+
+/** Set the test of new credentials. `test(candidate)` gets a token, or null for the session cookie. It resolves to "same",
+ * "other", or "first" if the page had no identity. */
+export function checkIdentityWith(test) {
+  compareIdentity = test;
+}
+
+/** Return the message that the previous page has left for this one, once. */
+export function takeSignInNotice() {
+  const notice = sessionStorage.getItem(NOTICE_KEY);
+  sessionStorage.removeItem(NOTICE_KEY);
+  return notice;
+}
+
+/** Go on with new credentials of the same identity. For another, load a fresh page and never resolve. */
+async function signInWith(candidate) {
+  const identity = await compareIdentity(candidate);
+  if (candidate === null) sessionStorage.removeItem(KEY);
+  else sessionStorage.setItem(KEY, candidate);
+  if (identity === "same") {
+    current = candidate;
+    document.dispatchEvent(new Event("signed-in"));
+    return true;
+  }
+  departure.abort();
+  if (identity === "other") {
+    sessionStorage.setItem(NOTICE_KEY, "You signed in as someone else, so what you had not yet saved was discarded.");
+    history.replaceState(null, "", location.pathname); // Filters and cursors belong to the previous identity.
+  }
+  location.reload();
+  return new Promise(() => {});
 }
 
 /** Return the team that a person with several teams is working in. A new tab starts with the last one chosen. */
@@ -24,8 +64,8 @@ export function selectTeam(team) {
   for (const storage of [sessionStorage, localStorage]) storage.setItem(TEAM_KEY, team);
 }
 
-export function authorization() {
-  return { ...(token() && { Authorization: `Bearer ${token()}` }), ...(selectedTeam() && { "Horae-Team": selectedTeam() }) };
+export function authorization(bearer = token()) {
+  return { ...(bearer && { Authorization: `Bearer ${bearer}` }), ...(selectedTeam() && { "Horae-Team": selectedTeam() }) };
 }
 
 /** Tell the other tabs that this browser has a session, so that they stop asking for one. */
@@ -41,7 +81,11 @@ export function forgetCredentials() {
   location.reload();
 }
 
-tabs.addEventListener("message", ({ data }) => data === "signed-out" && token() === null && location.reload());
+tabs.addEventListener("message", ({ data }) => {
+  if (token() !== null) return;
+  if (data === "signed-out") location.reload();
+  else if (hadSession && pendingPrompt === null) signInWith(null); // The shared cookie may now be another person's.
+});
 
 /** Prompt for a token, once for all waiting requests. `rejected` is the token that the API rejected.
  * A request sent (`sentAt`, from performance.now) before the user cancelled a prompt does not prompt again.
@@ -49,24 +93,30 @@ tabs.addEventListener("message", ({ data }) => data === "signed-out" && token() 
 export function promptForToken(rejected, sentAt) {
   if (token() !== rejected) return Promise.resolve(true);
   if (sentAt < declinedAt) return Promise.resolve(false);
-  pendingPrompt ??= showDialog(rejected !== null).then((isSignedIn) => {
+  pendingPrompt ??= showDialog(rejected !== null).then(async (candidate) => {
+    const isSignedIn = candidate !== undefined && (await signInWith(candidate));
     pendingPrompt = null;
-    if (isSignedIn) document.dispatchEvent(new Event("signed-in"));
     return isSignedIn;
   });
   return pendingPrompt;
+}
+
+function dropToken() {
+  current = null;
+  sessionStorage.removeItem(KEY);
 }
 
 /** Return the link that starts single sign-on, or null if the node has none. */
 async function loginLink() {
   const { url } = await fetch(withPrefix("/v1/login")).then((response) => response.json()).catch(() => ({}));
   if (!url) return null;
-  const link = element("a", { class: "button primary", on: { click: () => sessionStorage.removeItem(KEY) } }, "Sign in with SSO");
+  const link = element("a", { class: "button primary", on: { click: dropToken } }, "Sign in with SSO");
   link.href = `${url}?${new URLSearchParams({ next: withoutPrefix(location.pathname) + location.search })}`;
   if (hadSession) link.target = "_blank"; // This tab may have unsaved input.
   return link;
 }
 
+/** Resolves to a token, to null if another tab has started a session, or to undefined if the user declines. */
 async function showDialog(wasRejected) {
   const link = await loginLink();
   const intro = link ? "Or use an API token." : "This cluster requires an API token.";
@@ -105,7 +155,7 @@ async function showDialog(wasRejected) {
   await new Promise((resolve) => dialog.addEventListener("close", resolve));
   tabs.removeEventListener("message", onMessage);
   dialog.remove();
-  if (dialog.returnValue) sessionStorage.setItem(KEY, dialog.returnValue);
-  else if (!hasSession) declinedAt = performance.now();
-  return hasSession || Boolean(dialog.returnValue);
+  if (dialog.returnValue || hasSession) return dialog.returnValue || null;
+  declinedAt = performance.now();
+  return undefined;
 }

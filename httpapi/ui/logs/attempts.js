@@ -3,7 +3,7 @@
 import { element } from "../lib/dom.js";
 import { read, runPath } from "../lib/api.js";
 import { now } from "../lib/clock.js";
-import { commandLine, countdown, duration, durationOf, localizeTimes, timeElement } from "../lib/format.js";
+import { commandLine, countdown, duration, durationElement, localizeTimes, timeElement } from "../lib/format.js";
 import { badge, toneOf } from "../components/states.js";
 import { place } from "../components/view.js";
 
@@ -38,7 +38,7 @@ export function timelineOf(run, selected, choose) {
       badge(outcome),
       timeElement(attempt.started_at),
       element("span", { class: "timeline-track" }, bar),
-      element("span", {}, durationOf(attempt) === null ? "–" : duration(durationOf(attempt))),
+      element("span", {}, durationElement(attempt)),
       element("span", { class: "timeline-note soft" }, notes.filter(Boolean).join(" · ")),
     );
   });

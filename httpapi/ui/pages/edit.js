@@ -4,13 +4,17 @@ import { element } from "../lib/dom.js";
 import { defaultTeam } from "../lib/identity.js";
 import { displayZone } from "../lib/timezone.js";
 import { jobUrl } from "../lib/urls.js";
-import { newIdempotencyKey, jobPath, loadOpenApi, Problem, read, write } from "../lib/api.js";
+import { jobPath, loadOpenApi, Problem, read, write } from "../lib/api.js";
 import { toast } from "../components/dialogs.js";
 import { showResult } from "../jobs/job_actions.js";
-import { hasInnerNull, patchOf } from "../form/body.js";
+import { toJson } from "../lib/json.js";
+import { withChanges } from "../form/body.js";
 import { jobFields } from "../form/job_fields.js";
 import { JobForm } from "../form/job_form.js";
 import { failure, loading } from "../components/view.js";
+
+/** A request has these fields only to carry a job over from elsewhere. */
+const PROGRESS_FIELDS = ["runs_used", "finished", "previous_success_due_at"];
 
 async function loadSpecs(signal) {
   return jobFields((await loadOpenApi(signal)).components.schemas);
@@ -31,18 +35,12 @@ export async function showCreate(page) {
 }
 
 function createForm(page, specs) {
-  let key = newIdempotencyKey();
-  let sent = null;
   const save = async (body) => {
-    // Reuse the idempotency key for a retry of the same body. A changed body needs a new key.
-    const text = JSON.stringify(body);
-    if (sent !== null && sent !== text) key = newIdempotencyKey();
-    sent = text;
-    const created = await write("POST", "/v1/jobs", body, { key });
+    const created = await write("POST", "/v1/jobs", body);
     const { warnings = [] } = created;
     const place = (await isNewTeam(body.team)) ? ` in the new team ${body.team}` : "";
     toast([`Job created${place}.`, ...warnings].join(" "), place || warnings.length ? "warn" : "good");
-    page.go(jobUrl(created.job_id));
+    if (!page.signal.aborted) page.go(jobUrl(created.job_id));
   };
   const job = { team: defaultTeam() ?? undefined, tz: displayZone(), target: { type: "http" } };
   const form = new JobForm({ specs, job, verb: "Create job", save, cancelUrl: "/ui/jobs", signal: page.signal });
@@ -85,33 +83,27 @@ function managedWarning({ source, team, name }) {
 function editForm(page, specs, job, version) {
   let before = null;
   const save = async (body) => {
-    const patch = changes(before, body);
-    if (patch === undefined) {
+    if (toJson(body) === toJson(before)) {
       toast("No changes to save.", "calm");
     } else {
       try {
-        showResult("Saved", await write("PATCH", jobPath(page.id), patch, { version }));
+        showResult("Saved", await write("PUT", jobPath(page.id), edited(job, before, body), { version }));
       } catch (problem) {
         if (problem.status !== 412) throw problem;
         throw new Problem({ status: 412, detail: "The job was modified after you opened it. Reload the page and make your change again." });
       }
     }
-    page.go(jobUrl(page.id));
+    if (!page.signal.aborted) page.go(jobUrl(page.id));
   };
-  const form = new JobForm({ specs, job, verb: "Save", jobId: page.id, save, cancelUrl: jobUrl(page.id), signal: page.signal });
+  const form = new JobForm({ specs, job, verb: "Save", save, cancelUrl: jobUrl(page.id), signal: page.signal });
   before = form.body;
   page.onZoneChange = () => form.showInZone();
   return form;
 }
 
-/** Return the merge patch from the form's initial values to its current ones. Other job fields are unaffected. */
-function changes(before, after) {
-  const patch = patchOf(before, after);
-  if (patch === undefined) return undefined;
-  if (patch.target && before.target.type !== after.target.type) patch.target = after.target;
-  if (patch.args !== undefined && after.args !== undefined && hasInnerNull(after.args)) {
-    throw new Problem({ detail: "Some fields cannot be saved here.", errors: [{ path: "args", message: "contains a nested null, which this form cannot save; use horae job apply" }] });
-  }
-  if (patch.team === null) patch.team = defaultTeam() ?? "default";
-  return patch;
+/** Return the whole job with the form's changes. A merge patch would not do, because it cannot put a null into `args`. */
+function edited(job, before, after) {
+  const stored = Object.fromEntries(Object.entries(job).filter(([name]) => !PROGRESS_FIELDS.includes(name)));
+  if (before.target.type !== after.target.type) stored.target = null;
+  return { ...withChanges(stored, before, after), team: after.team ?? defaultTeam() ?? "default" };
 }

@@ -2,7 +2,7 @@
 
 import { element, keepFocus, redraw } from "../lib/dom.js";
 import { jobPath, preview, read } from "../lib/api.js";
-import { everySecond, coalesce, now } from "../lib/clock.js";
+import { coalesce, now } from "../lib/clock.js";
 import { jobActions } from "../jobs/job_actions.js";
 import { questionPanel, statusPanel } from "../jobs/explain_panels.js";
 import { History } from "../jobs/history.js";
@@ -15,7 +15,7 @@ import { liveRuns } from "../lib/live.js";
 import { previewOf } from "../components/preview.js";
 import { badge, healthBadge } from "../components/states.js";
 import { empty, failed, loading, place, staleNotice } from "../components/view.js";
-import { count, countdown, duration, refreshCountdowns, scheduleLines, splitScript, timeElement, wholeDuration } from "../lib/format.js";
+import { count, countdown, duration, scheduleLines, splitScript, timeElement, wholeDuration } from "../lib/format.js";
 
 const COALESCE_MS = 500;
 const NEXT_RUNS = 5;
@@ -25,7 +25,8 @@ const STATS_LAG_MS = 2500; // Job statistics lag a second or two behind the runs
 export function showJob(page) {
   page.title("Job");
   const top = element("div", { class: "place" }, page.heading, loading("the job"));
-  const handlers = { changed, go: page.go };
+  let ownTeam;
+  const handlers = { changed, go: page.go, team: () => ownTeam };
   const buttonOf = remedyButtons(page.id, handlers);
   const status = statusPanel(page, buttonOf);
   const question = questionPanel(page, buttonOf);
@@ -48,7 +49,8 @@ export function showJob(page) {
       const { body: job, staleSeconds } = await read(jobPath(page.id), { signal: page.signal });
       if (requestId !== latestRequest) return;
       page.title(job.name);
-      const key = `${job.version} ${job.state} ${job.next_run_at === null}`;
+      ownTeam = job.team;
+      const key = `${job.version} ${job.state} ${job.next_run_at}`;
       if (key !== nextRunsKey || hasPassed(nextRuns)) nextRuns = nextRunsCard(job, nextRuns, page.signal);
       nextRunsKey = key;
       if (settingsKey !== job.version) settings = settingsOf(job, settings?.open ?? false);
@@ -114,7 +116,6 @@ export function showJob(page) {
       scheduleStatsLoad();
     },
   });
-  everySecond(() => refreshCountdowns(cards), page.signal);
   loadWithStatus();
 }
 

@@ -3,7 +3,7 @@
 import { element, keepFocus } from "../lib/dom.js";
 import { LIST_LIMIT_MAX, readItems } from "../lib/api.js";
 import { everySecond } from "../lib/clock.js";
-import { count, refreshCountdowns } from "../lib/format.js";
+import { count } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { filterBar } from "../components/filters.js";
 import { suggestTeamsAndLabels } from "../components/team_filter.js";
@@ -25,20 +25,17 @@ const FILTERS = [
     "failing,late,quarantined": "Needs attention",
     failing: "Failing",
     late: "Late",
-    paused: "Paused",
     quarantined: "Quarantined",
     new: "No result yet",
     healthy: "Healthy",
   }),
+  choice("state", "State", { "": "Any state", active: "Active", paused: "Paused" }), // A paused job's health can be failing.
   { name: "team", label: "Team" },
   { name: "label", label: "Labels", placeholder: "Labels: env=prod", multiple: true },
   choice("sort", "Sort by", { "": "Oldest first", name: "By name", "-name": "By name, Z to A", next_run_at: "By next run" }),
 ];
 /** The API's other filters. Each is shown only if the URL has it. */
-const RARE_FILTERS = [
-  choice("state", "State", { "": "Any state", active: "Active", paused: "Paused", quarantined: "Quarantined" }),
-  ...["name", "prefix", "target", "source", "calendar"].map((name) => ({ name, label: `${name}:`, placeholder: "", hasCaption: true })),
-];
+const RARE_FILTERS = ["name", "prefix", "target", "source", "calendar"].map((name) => ({ name, label: `${name}:`, placeholder: "", hasCaption: true }));
 
 export function showJobs(page) {
   page.title("Jobs");
@@ -120,7 +117,6 @@ export function showJobs(page) {
   suggestTeamsAndLabels(filters, page.signal);
   page.show(element("div", { class: "head" }, page.heading, updated, create), filters.root, notice, list, more);
   everySecond(() => {
-    refreshCountdowns(list);
     if (performance.now() >= refreshAt && !document.querySelector("dialog[open]")) load();
   }, page.signal);
   load();

@@ -3,7 +3,7 @@
 import { element, redraw } from "../lib/dom.js";
 import { read, readLocal } from "../lib/api.js";
 import { now } from "../lib/clock.js";
-import { count, localizeTimes, wholeDuration } from "../lib/format.js";
+import { count, durationElement, localizeTimes, wholeDuration } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { showPolled } from "../lib/polling.js";
 import { jobUrl, pageUrl, runUrl } from "../lib/urls.js";
@@ -217,8 +217,8 @@ function runningOf(overview, team) {
   const all = element("a", { href: pageUrl("/ui/runs", { state: "running", team }), class: "soft" }, `All ${runningCount(overview)}`);
   const rows = overview.running_runs.slice(0, RUNS_SHOWN_MAX).map((run) => {
     const name = element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, run.job_name ?? run.job_id);
-    const elapsed = wholeDuration(Math.max(now() - Date.parse(run.started_at ?? run.release_at), 0));
-    return element("li", { class: "running" }, name, element("span", { class: "soft" }, [run.node, elapsed].filter(Boolean).join(" · ")));
+    const elapsed = durationElement({ state: "running", started_at: run.started_at ?? run.release_at });
+    return element("li", { class: "running" }, name, element("span", { class: "soft" }, run.node && `${run.node} · `, elapsed));
   });
   return [
     element("div", { class: "card-head" }, element("h2", {}, "Running now"), rows.length ? all : null),

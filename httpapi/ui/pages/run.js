@@ -3,7 +3,7 @@
 import { element, keepFocus, redraw } from "../lib/dom.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
 import { read, runPath, write } from "../lib/api.js";
-import { everySecond, coalesce } from "../lib/clock.js";
+import { coalesce } from "../lib/clock.js";
 import { withAction, toast } from "../components/dialogs.js";
 import { liveRuns } from "../lib/live.js";
 import { may } from "../lib/identity.js";
@@ -11,12 +11,12 @@ import { remedyButtons } from "../jobs/remedies.js";
 import { requestCard, timelineOf } from "../logs/attempts.js";
 import { LogView } from "../logs/log_view.js";
 import { explanationOf, readExplanation } from "../components/explanation.js";
-import { cancel } from "../components/run_actions.js";
+import { cancel, redrive } from "../components/run_actions.js";
 import { reasonOf } from "../components/run_table.js";
 import { badge, FINAL } from "../components/states.js";
 import { row, table } from "../components/table.js";
 import { failed, loading, staleNotice } from "../components/view.js";
-import { count, countdown, duration, durationOf, startDelayOf, refreshCountdowns, timeElement } from "../lib/format.js";
+import { count, countdown, duration, durationElement, durationOf, startDelayOf, timeElement } from "../lib/format.js";
 
 const COALESCE_MS = 150;
 const NODE_COLUMNS = [
@@ -62,7 +62,7 @@ export function showRun(page) {
 
   function content(run, explanation, staleSeconds) {
     const job = element("a", { href: jobUrl(run.job_id), "data-key": "job" }, nameOf(run));
-    const remedyOf = remedyButtons(run.job_id, { changed: load, go: page.go });
+    const remedyOf = remedyButtons(run.job_id, { changed: load, go: page.go, team: () => run.team });
     const buttonOf = (command) => (command.endsWith(run.run_id) ? null : remedyOf(command)); // The heading has this run's buttons.
     const logs = Boolean(run.nodes) || run.state === "dead"; // The end of a long log is below the fold.
     return [
@@ -80,7 +80,6 @@ export function showRun(page) {
   const dueAndJob = page.id.split("-", 2).join("-"); // The ID of a node run starts like that of its parent.
   const changed = (change) => (change.run_id === page.id || (change.kind === "node" && change.run_id.startsWith(dueAndJob))) && scheduleLoad();
   load().then(() => page.signal.aborted || liveRuns({ query: { job_id: jobId }, signal: page.signal, onRun: changed, onGap: load }));
-  everySecond(() => [top, attempts].forEach(refreshCountdowns), page.signal);
 }
 
 function nameOf(run) {
@@ -113,7 +112,7 @@ function nodesOf(runs) {
         badge(run.state),
         String(run.attempts.length),
         String(run.attempts.at(-1)?.status ?? "–"),
-        durationOf(run) === null ? "–" : duration(durationOf(run)),
+        durationElement(run),
         reasonOf(run) ?? "",
       ]),
     ),
@@ -145,6 +144,7 @@ function factsCard(run) {
     ["Due", timeElement(run.due_at)],
     ["Starts", run.started_at === null && !FINAL.has(run.state) ? countdown(run.retry_at ?? run.release_at) : null],
     ["Started", run.started_at && [timeElement(run.started_at), lateness === null ? null : element("span", { class: "soft below" }, run.attempts.length > 1 ? `the first attempt ${duration(lateness)} late` : `${duration(lateness)} late`)]],
+    ["Running for", run.state === "running" && run.started_at && durationElement(run)],
     ["Finished", run.finished_at && [timeElement(run.finished_at), took === null ? null : element("span", { class: "soft below" }, `after ${duration(took)}`)]],
     ["Attempt", !run.nodes && run.attempt > 0 && String(run.attempt)],
     run.worker ? ["Worker", run.worker] : ["Node", run.node],
@@ -170,14 +170,14 @@ function resultCard(result) {
 
 function actions(run, changed) {
   if (run.state === "dead") {
-    const button = (verb, done, style) =>
-      withAction(element("button", { type: "button", class: style, "data-key": verb }, verb), async () => {
-        await write("POST", runPath(run.run_id, `:${verb.toLowerCase()}`), {});
-        toast(done);
-        await changed();
-      });
-    const dismiss = !run.dismissed && button("Dismiss", "Run dismissed. It stays in the history.");
-    return element("div", { class: "head-side" }, dismiss, button("Redrive", "Run redriven.", "primary"));
+    const button = (verb, style, act) => withAction(element("button", { type: "button", class: style, "data-key": verb }, verb), act);
+    const dismiss = async () => {
+      await write("POST", runPath(run.run_id, ":dismiss"), {});
+      toast("Run dismissed. It stays in the history.");
+      await changed();
+    };
+    const buttons = [!run.dismissed && button("Dismiss", null, dismiss), button("Redrive", "primary", () => redrive(run, "this run", changed))];
+    return element("div", { class: "head-side" }, buttons);
   }
   if (FINAL.has(run.state)) return null;
   const on = { click: () => cancel(run, "this run", changed) };

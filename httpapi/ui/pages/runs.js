@@ -2,13 +2,14 @@
 
 import { element, keepFocus } from "../lib/dom.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
-import { readItems, readLocal, runPath } from "../lib/api.js";
-import { now, sleep } from "../lib/clock.js";
-import { count, duration, durationOf, formatTime, startDelayOf, timeElement } from "../lib/format.js";
+import { readItems } from "../lib/api.js";
+import { sleep } from "../lib/clock.js";
+import { rereadRuns } from "../lib/reread_runs.js";
+import { count, duration, durationElement, formatTime, startDelayOf, timeElement } from "../lib/format.js";
 import { filterBar } from "../components/filters.js";
 import { runButton } from "../components/run_actions.js";
 import { detailsOf, reasonOf } from "../components/run_table.js";
-import { FINAL, RUN_STATES, badge } from "../components/states.js";
+import { RUN_STATES, badge } from "../components/states.js";
 import { row, table } from "../components/table.js";
 import { jobField, suggestJobs, suggestTeamsAndLabels, withJobId } from "../components/team_filter.js";
 import { asOf, empty, failed, loading, staleNotice } from "../components/view.js";
@@ -16,7 +17,6 @@ import { asOf, empty, failed, loading, staleNotice } from "../components/view.js
 const PAGE = 50;
 const POLL_MS = 3000; // A busy cluster has too many events for a browser to follow.
 const IDLE_FACTOR = 10; // A slow search is repeated less often, so that an open tab does not keep the node busy.
-const REREAD_MAX = 10;
 const STATES = [
   ["", "Any state"],
   ["queued,retrying", "Queued or retrying"],
@@ -41,6 +41,7 @@ export function showRuns(page) {
   const options = STATES.some(([value]) => value === state) ? STATES : [...STATES, [state, state.replaceAll(",", ", ")]];
   const fields = [
     { name: "state", label: "State", type: "select", options },
+    { name: "retried", label: "Attempts", type: "select", options: [["", "Any attempts"], ["true", "Retried"]] },
     jobField(page),
     { name: "team", label: "Team" },
     { name: "label", label: "Labels", multiple: true },
@@ -96,9 +97,9 @@ class RunList {
         return generation === this.generation;
       });
       if (generation !== this.generation || signal.aborted || (cursor !== null && cursor !== this.cursor)) return;
-      this.updated.replaceChildren(asOf());
-      if (cursor === null && this.#isHeld()) await this.#updateInPlace(body.items);
+      if (cursor === null && this.#isHeld()) await this.#updateInPlace(body.items, query);
       else this.#draw(body, cursor !== null);
+      if (cursor === null) this.updated.replaceChildren(asOf()); // Older runs say nothing about those already shown.
       for (const notice of this.root.querySelectorAll(":scope > .stale")) notice.remove();
       if (staleSeconds !== 0) this.root.prepend(staleNotice(staleSeconds));
     } catch (problem) {
@@ -131,28 +132,30 @@ class RunList {
     return empty("No matching runs.", element("button", { type: "button", on: { click: this.bar.clear } }, "Clear filters"));
   }
 
-  async #updateInPlace(runs) {
+  async #updateInPlace(runs, query) {
     const added = runs.filter((run) => !this.rows.has(run.run_id)).length;
     this.newer.hidden = added === 0;
     this.newer.textContent = added === PAGE ? `Show ${PAGE}+ new runs` : `Show ${count(added, "new run")}`;
     for (const run of runs) this.#replace(run);
-    // An unfinished run that has left the first page may have changed. The rows that were read longest ago go first.
     const listed = new Set(runs.map((run) => run.run_id));
-    const left = [...this.rows.values()].filter(({ run }) => !listed.has(run.run_id) && !FINAL.has(run.state));
-    left.sort((a, b) => (a.readAt ?? 0) - (b.readAt ?? 0));
-    await Promise.all(left.slice(0, REREAD_MAX).map(({ run }) => this.#reread(run)));
+    await this.#reread([...this.rows.values()].map(({ run }) => run).filter((run) => !listed.has(run.run_id)), query);
   }
 
-  async #reread(run) {
-    const found = await readLocal(runPath(run.run_id), { signal: this.signal }).catch(() => null);
-    this.#replace(found?.body ?? run);
+  async #reread(runs, query = {}) {
+    for (const [id, run] of await rereadRuns(runs, "/v1/runs", query, this.signal)) {
+      if (run !== null) {
+        this.#replace(run);
+      } else {
+        this.rows.get(id)?.node.remove();
+        this.rows.delete(id);
+      }
+    }
   }
 
   /** Redraw a listed run's row at its current height, so that the rows below it do not move. */
   #replace(run) {
     const entry = this.rows.get(run.run_id);
     if (entry === undefined) return;
-    entry.readAt = now();
     const node = this.#row(run);
     if (node.textContent === entry.node.textContent) return;
     const heights = [...entry.node.querySelectorAll(".cell")].map((cell) => cell.getBoundingClientRect().height);
@@ -174,8 +177,7 @@ class RunList {
       return element("a", { ...link, ...attributes }, run[field]);
     };
     const notes = [run.kind === "scheduled" ? null : run.kind, run.attempt > 1 ? `attempt ${run.attempt}` : null].filter(Boolean);
-    const isRunning = run.state === "running" && run.started_at !== null;
-    const [delayMs, durationMs] = [startDelayOf(run), isRunning ? Math.max(now() - Date.parse(run.started_at), 0) : durationOf(run)];
+    const delayMs = startDelayOf(run);
     const reason = [reasonOf(run), run.count > 1 ? `(${count(run.count, "tick")})` : null].filter(Boolean).join(" ");
     const subject = `the run of ${name} due ${formatTime(run.due_at)}`;
     const jobLink = element("a", { href: jobUrl(run.job_id), class: "job-name clipped", title: name, "data-key": `job ${run.run_id}` }, name);
@@ -184,10 +186,11 @@ class RunList {
       element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, timeElement(run.due_at)),
       badge(run.state),
       delayMs === null ? "–" : duration(delayMs),
-      durationMs === null ? "–" : duration(durationMs),
+      durationElement(run),
       run.nodes ? count(run.nodes.total, "node") : run.node && filterLink("node"),
       reason || notes.length ? detailsOf(reason, notes) : [],
-      runButton(run, subject, () => this.#reread(run)) ?? [],
+      // The action has succeeded even if the read fails, and the next poll reports that.
+      runButton(run, subject, () => this.#reread([run]).catch(() => {})) ?? [],
     ]);
   }
 }

@@ -3,8 +3,8 @@
 import { element, keepFocus } from "../lib/dom.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
 import { read, readLocal } from "../lib/api.js";
-import { everySecond, now } from "../lib/clock.js";
-import { count, countdown, formatTime, refreshCountdowns, timeElement } from "../lib/format.js";
+import { now } from "../lib/clock.js";
+import { count, countdown, formatTime, timeElement } from "../lib/format.js";
 import { showPolled } from "../lib/polling.js";
 import { MINUTE_MS, forecastChart } from "../components/forecast.js";
 import { badge } from "../components/states.js";
@@ -61,7 +61,6 @@ export function showUpcoming(page) {
   }
 
   const content = showPolled(page, { subject: "upcoming runs", intervalMs: POLL_MS, fetchData, draw, intro: filters.root });
-  everySecond(() => refreshCountdowns(content), page.signal);
 }
 
 /** Load the starts in time order. If too many jobs are due to list them, return the `problem`, so that the chart still shows. */

@@ -7,10 +7,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
+from aiohttp import web
 from selenium.webdriver import Chrome
 
 from httpapi.middleware.authorization import Access
+from tests.support.browser.network import Network
 from tests.support.browser.screen import Screen
+from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.threaded import serve_in_thread
 
 
@@ -21,6 +24,7 @@ class Guarded:
     screen: Screen
     backend: Any
     other_token: str
+    network: Network
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
         """Send an API request as another administrator, and return the JSON response."""
@@ -41,15 +45,23 @@ class Guarded:
 @contextmanager
 def guarded_dashboard(driver: Chrome) -> Iterator[Guarded]:
     """Serve a new node, and check afterwards that no script failed and no other origin was contacted."""
-    with serve_in_thread(lambda backend: backend.app(access=Access(requires_tokens=True))) as server:
+    network = Network()
+
+    def create_app(backend: Backend) -> web.Application:
+        app = backend.app(access=Access(requires_tokens=True))
+        app.middlewares.insert(0, network.middleware)
+        return app
+
+    with serve_in_thread(create_app) as server:
         screen = Screen(driver, server.address)
         driver.get("about:blank")  # An earlier test's page may still be sending requests to its own node.
         screen.console_errors(), screen.requested_urls()
         try:
             with screen.emulate():
-                yield Guarded(screen, server.backend, server.backend.create_token(name="colleague"))
+                yield Guarded(screen, server.backend, server.backend.create_token(name="colleague"), network)
             errors, urls = screen.console_errors(), screen.requested_urls()
         finally:
+            network.release()
             driver.get("about:blank")
     assert errors == []
     foreign = [url for url in urls if url.startswith("http") and not url.startswith(f"{server.address}/")]

@@ -314,6 +314,10 @@ class Backend:
         self._renew()  # A renewal adds finished runs to their job's stats.
         return run_id
 
+    def abandon(self, run_id: str) -> None:
+        """Lose the started attempt, as a node does that shuts down."""
+        self.apply(c.Abandon(**self._attempt(self.run(run_id)), cause="node_shutdown"))
+
     def release(self, run_id: str) -> None:
         """Queue a run that is waiting for its retry."""
         self.apply(c.Release(**self._attempt(self.run(run_id))))
