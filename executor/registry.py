@@ -7,6 +7,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from executor.base.interface import Executor, Outcome, OutcomeKind
+from executor.base.output_limits import ATTEMPT_LOG_MIB_DEFAULT
 from executor.base.owner import Owner
 from executor.base.run_values import EXAMPLE, run_value_errors, with_run_values
 from executor.base.secret_refs import (
@@ -94,6 +95,7 @@ def build_executors(
     users: tuple[Allowed, ...] = (),
     mounts: tuple[Allowed, ...] = (),
     owner: Owner | None = None,
+    attempt_log_mib: int = ATTEMPT_LOG_MIB_DEFAULT,
 ) -> dict[str, Executor]:
     """Return an executor for each target type that this node runs.
 
@@ -111,11 +113,17 @@ def build_executors(
         executors["grpc"] = GrpcExecutor(rules or EgressRules())
     if allow_commands:
         assert owner is not None
-        executors["command"] = SupervisedExecutor(Settings(owner=owner, users=users))
+        executors["command"] = SupervisedExecutor(Settings(owner=owner, users=users, attempt_log_mib=attempt_log_mib))
     if docker_socket is not None:
         assert owner is not None
         socket = str(Path(docker_socket).absolute())
-        settings = Settings(owner=owner, docker_socket=socket, allow_host_network=allow_host_network, mounts=mounts)
+        settings = Settings(
+            owner=owner,
+            docker_socket=socket,
+            allow_host_network=allow_host_network,
+            mounts=mounts,
+            attempt_log_mib=attempt_log_mib,
+        )
         executors["container"] = SupervisedExecutor(settings)
     if kubernetes or kubeconfig is not None:
         from executor.kubernetes.executor import KubernetesExecutor  # an extra, which takes 0.3 s and 40 MB to import

@@ -13,6 +13,7 @@ from dataclasses import replace
 from executor.base import watchdog
 from executor.base.interface import Assignment, Outcome, OutcomeKind, SurvivingAttempt
 from executor.base.masking import MaskedOutput, masked_paced
+from executor.base.output_limits import OutputLimits
 from executor.base.pacing import CURRENT_RUN, CURRENT_TEAM
 from executor.process.driver import ProcessDriver, Progress
 from executor.supervisor.lease import CHECK_S, boot_time_s, kill_margin_s, lease_grace_s
@@ -30,7 +31,9 @@ logger = logging.getLogger(__name__)
 class Attempt:
     """Runs an attempt and stops it on time. `renewed_s` returns the time from which leases count."""
 
-    def __init__(self, start: Start, driver: ProcessDriver, renewed_s: Callable[[], float]) -> None:
+    def __init__(
+        self, start: Start, driver: ProcessDriver, renewed_s: Callable[[], float], limits: OutputLimits
+    ) -> None:
         self.assignment: Assignment = start.assignment
         self.outcome: Outcome | None = None
         self.stalled_in: str | None = None
@@ -38,7 +41,7 @@ class Attempt:
         self._renewed_s = renewed_s
         self._started_s = boot_time_s()
         self._progress = Progress()
-        self._output = OutputBuffer(self._on_output)
+        self._output = OutputBuffer(self._on_output, limits)
         self._reader: tuple[int, Callable[[Output], None]] | None = None
         self._sending: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None

@@ -2,28 +2,34 @@
 
 from collections.abc import Callable
 
-HEAD_BYTES = 768 * 1024
-TAIL_BYTES = 256 * 1024
-"""At least the head and the tail that a run log keeps, so that a replay gives the same log."""
+from executor.base.output_limits import TAIL_BYTES_MAX, OutputLimits
+
 READ_BYTES = 128 * 1024
 
 
 class OutputBuffer:
     """An OutputSink that keeps the head and the tail, and calls `on_write` after each write."""
 
-    def __init__(self, on_write: Callable[[], None]) -> None:
+    def __init__(self, on_write: Callable[[], None], limits: OutputLimits) -> None:
         self.total_bytes = 0
         self._on_write = on_write
+        self._limits = limits
         self._head = bytearray()
         self._tail = bytearray()
 
     def write(self, data: bytes) -> None:
-        free_bytes = HEAD_BYTES - len(self._head)
-        self._head += data[:free_bytes]
-        self._tail += data[free_bytes:]
-        del self._tail[:-TAIL_BYTES]
+        size = self._head_share(len(data))
+        self._head += data[:size]
+        self._tail += data[size:]
+        del self._tail[:-TAIL_BYTES_MAX]
         self.total_bytes += len(data)
         self._on_write()
+
+    def _head_share(self, size: int) -> int:
+        """Return how many of `size` new bytes belong to the head."""
+        if self.total_bytes > len(self._head):  # The head has ended.
+            return 0
+        return self._limits.fitting_bytes(self, self._head, min(size, self._limits.head_bytes_max - len(self._head)))
 
     def skip(self, size: int) -> None:
         self.total_bytes += size

@@ -11,6 +11,7 @@ import os
 import socket
 
 from executor.base.interface import Outcome, OutcomeKind, Unavailable
+from executor.base.output_limits import OutputLimits
 from executor.base.watchdog import Stall
 from executor.process.driver import Origin
 from executor.supervisor import protocol
@@ -36,6 +37,7 @@ class Supervisor:
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._driver = settings.driver()
+        self._limits = OutputLimits(settings.attempt_log_mib)
         self._attempts: dict[Key, Attempt] = {}
         self._running: set[Attempt] = set()
         """Includes forgotten attempts that have not exited yet."""
@@ -136,7 +138,7 @@ class Supervisor:
             case Renew(boot_s):
                 self._renewed_s = min(max(boot_s, self._renewed_s or boot_s), boot_time_s())
             case Start(assignment) if (key := protocol.key_of(assignment)) not in self._attempts:
-                attempt = self._attempts[key] = Attempt(request, self._driver, self._lease_start_s)
+                attempt = self._attempts[key] = Attempt(request, self._driver, self._lease_start_s, self._limits)
                 self._running.add(attempt)
                 attempt.task.add_done_callback(lambda _: self._running.discard(attempt))
             case Stop(key, immediately) if key in self._attempts:

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from executor.base.open_files import original_limit
+from executor.base.output_limits import ATTEMPT_LOG_MIB_DEFAULT
 from executor.base.owner import Owner
 from executor.process.allow_list import Allowed
 from executor.process.command import CommandDriver
@@ -21,6 +22,7 @@ class Settings:
     allow_host_network: bool = False
     users: tuple[Allowed, ...] = ()
     mounts: tuple[Allowed, ...] = ()
+    attempt_log_mib: int = ATTEMPT_LOG_MIB_DEFAULT
     open_files: int = field(default_factory=original_limit)
     """The node's soft limit before it raised it."""
 

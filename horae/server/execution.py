@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from executor.base import open_files
 from executor.base.interface import Executor
+from executor.base.output_limits import ATTEMPT_LOG_MIB_DEFAULT
 from executor.base.owner import Owner
 from executor.http.egress import EgressRules, parse_networks
 from executor.http.proxy import parse_proxy
@@ -83,6 +84,7 @@ class ExecutionSettings:
     kubeconfig: Path | None = None
     allow_users: str = ""
     allow_mounts: str = ""
+    attempt_log_mib: int = ATTEMPT_LOG_MIB_DEFAULT
     shutdown_timeout: float = SHUTDOWN_TIMEOUT_S_DEFAULT
     stop_attempts_on_exit: bool = False
     log_level: str = "info"
@@ -105,6 +107,7 @@ class ExecutionSettings:
             kind_slots={"container": containers} | heavy | commands,
             connections_max=connections_max(),
             tags=self.tags,
+            attempt_log_mib=self.attempt_log_mib,
             shutdown_timeout_s=self.shutdown_timeout,
             stop_attempts_on_exit=self.stop_attempts_on_exit,
         )
@@ -189,6 +192,7 @@ async def open_executors(
         users=settings.allowed_users(),
         mounts=settings.allowed_mounts(),
         owner=owner,
+        attempt_log_mib=settings.attempt_log_mib,
     )
     try:
         yield executors

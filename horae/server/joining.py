@@ -32,7 +32,7 @@ SHARED_SETTINGS = (
     *("allow_egress", "deny_egress", "allow_link_local", "proxy", "no_proxy", "proxy_resolves_names"),
     *("keep_days", "archive_after_s", "archive_wait_s", "archive_store", "archive_store_endpoint"),
     *("backup_store", "backup_store_endpoint", "backup_interval_s", "backup_keep", "log_store", "log_store_endpoint"),
-    *("smtp_url", "otel_endpoint", "timeout_scale", "raft_log_mib", "log_format"),
+    *("smtp_url", "otel_endpoint", "timeout_scale", "raft_log_mib", "attempt_log_mib", "log_format"),
 )
 """The settings that a new node takes from the member that admits it. The others name files, size a machine, or let
 jobs run on it, and so are the operator's choice for each."""

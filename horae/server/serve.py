@@ -394,7 +394,7 @@ def _compose(
 
 def _logs(settings: ServeSettings, store: S3Store | None) -> RunLogs:
     folder = LogFolder(settings.data_dir / LOGS_NAME, bytes_max=settings.log_mib * MIB)
-    return RunLogs(folder, node=settings.node_id, store=store)
+    return RunLogs(folder, node=settings.node_id, store=store, attempt_log_mib=settings.attempt_log_mib)
 
 
 def _log_store(settings: ServeSettings) -> S3Store | None:

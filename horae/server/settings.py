@@ -96,7 +96,7 @@ class ServeSettings(ExecutionSettings):
     timeout_scale: int = 1
     hold_cluster_version: bool = False
     log_mib: int = 2_048
-    """Enough for about two million short logs, or two thousand uncompressed logs of the maximum size."""
+    """Enough for about two million short logs, or two hundred uncompressed logs of 10 MiB."""
     log_store: str | None = None
     log_store_endpoint: str | None = None
     db_max_mib: int | None = None

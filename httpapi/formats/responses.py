@@ -449,7 +449,9 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
     job_version: Annotated[int, doc("Version of the job for the current or last attempt.")]
     attempts: Annotated[list[AttemptResponse], doc("The last 50 finished attempts.")]
     log_url: Annotated[str, doc("URL of the run's log.")]
-    log_bytes: Annotated[int | UnsetType, doc("Size of the last attempt's stored log.")] = UNSET
+    log_bytes: Annotated[
+        int | UnsetType, doc("Size of the last attempt's stored log. A worker includes the bytes that were cut.")
+    ] = UNSET
     retry_at: Annotated[Instant | UnsetType, doc("Time of the next attempt.")] = UNSET
     parked: Annotated[bool | UnsetType, doc("True while `waits_for` is `earlier_run` or `resume`.")] = UNSET
     catch_up: Annotated[bool | UnsetType, doc("True if the run catches up a missed tick.")] = UNSET

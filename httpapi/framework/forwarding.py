@@ -12,6 +12,7 @@ from aiohttp import web
 
 from executor.base.aiohttp_resolver import CachingResolver
 from executor.base.keepalive import keepalive_socket
+from executor.base.output_limits import ATTEMPT_LOG_MIB_MAX, MIB
 from httpapi.formats.problem import PeerResponseLost, PeerUnreachable
 from node.interface.access import CALLER
 from node.interface.errors import NotFound
@@ -27,8 +28,8 @@ ARCHIVE_SILENCE_S = 120.0
 """Idle timeout for an archive request. A node responds to a copy request only when it has the whole file."""
 PROBLEM_BYTES_MAX = 16 * 1024
 """Bytes read from another node's error response."""
-PEER_BYTES_MAX = 16 * 1024 * 1024
-"""Size limit for another node's response. Far larger than any run log."""
+PEER_BYTES_MAX = (ATTEMPT_LOG_MIB_MAX + 1) * MIB
+"""Size limit for another node's response. Larger than any run log."""
 
 
 class Peers:

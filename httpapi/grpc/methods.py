@@ -30,6 +30,9 @@ _HEADER_FIELDS = {
     ),
 }
 
+LOG_BYTES_MAX = 4_000_000
+"""The output in one reply. Clients refuse a message of over 4 MiB by default."""
+
 
 class GroupDeleted(msgspec.Struct):
     """The group was deleted."""
@@ -39,7 +42,7 @@ class RunLog(msgspec.Struct, kw_only=True):
     """The output of one attempt."""
 
     attempt: Annotated[int, doc("Attempt number.")]
-    output: Annotated[bytes, doc("The output.")]
+    output: Annotated[bytes, doc("The output, cut to 4,000,000 bytes. FollowRunLog sends all that is stored.")]
     cut_bytes: Annotated[int, doc("Bytes that were dropped from the middle of a long output.")]
 
 
@@ -145,12 +148,19 @@ METHODS = (
     Method("DismissRun", dead_runs.route, dead_runs.dismiss),
     Method("DismissRuns", dead_runs.route, dead_runs.dismiss_many),
     Method("CancelRun", runs.route, runs.cancel),
-    Method("GetRunLog", logs.route, logs.show, fixed={"follow": "0"}, response=RunLog, summary="Get a run's log"),
+    Method(
+        "GetRunLog",
+        logs.route,
+        logs.show,
+        fixed={"follow": "0", "max_bytes": str(LOG_BYTES_MAX)},
+        response=RunLog,
+        summary="Get a run's log",
+    ),
     Method(
         "FollowRunLog",
         logs.route,
         logs.show,
-        fixed={"follow": "1"},
+        fixed={"follow": "1", "max_bytes": str(LOG_BYTES_MAX)},
         response=RunLogEvent,
         summary="Stream a run's log until the run, or the given attempt, finishes",
     ),

@@ -2,10 +2,11 @@
 
 import asyncio
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 from aiohttp import web
 
+from executor.base.output_limits import ATTEMPT_LOG_MIB_MAX, MIB
 from httpapi.formats.operations import EVENTS, TEXT, Response
 from httpapi.formats.problem import PeerUnreachable
 from httpapi.formats.sse import START, Position, parse_position
@@ -18,7 +19,6 @@ from httpapi.framework.parameters import (
 )
 from httpapi.framework.routing import Routes
 from node.interface.errors import HoraeError, LogElsewhere, LogOnMembers, LogStoreUnavailable, Malformed, NotFound
-from node.interface.runs import RunLog
 from node.interface.shared_limit import SharedLimit
 from node.service.scheduler import Scheduler
 
@@ -28,8 +28,8 @@ ATTEMPT_HEADER = "Horae-Attempt"
 TRUNCATED_HEADER = "Horae-Log-Truncated"
 CUT_HEADER = "Horae-Log-Cut-Bytes"
 LOG_HEADERS = (ATTEMPT_HEADER, TRUNCATED_HEADER, CUT_HEADER)
-LOG_READS_MAX = 32
-"""Maximum logs loaded at once from the disk, another node or the log store. Each takes up to 1 MiB."""
+LOG_READS_MAX = 16
+"""Maximum logs loaded at once from the disk, another node or the log store. Each takes up to --attempt-log-mib."""
 LOCAL_READS = web.AppKey("local_log_reads", SharedLimit)
 REMOTE_READS = web.AppKey("remote_log_reads", SharedLimit)
 """Separate from LOCAL_READS: with a shared limit, two nodes that forward to each other could deadlock."""
@@ -41,6 +41,20 @@ FOLLOW = parameters.integer(
     1,
     default=0,
 )
+MAX_BYTES = parameters.integer(
+    "max_bytes",
+    "Cut a longer log to this much output: up to 256 KiB from its end, and the rest from its start. Not with `follow`.",
+    1,
+    ATTEMPT_LOG_MIB_MAX * MIB,
+)
+
+
+class Wanted(NamedTuple):
+    """The log that a request asks for."""
+
+    run_id: str
+    attempt: int | None
+    bytes_max: int | None
 
 
 @route(
@@ -58,6 +72,7 @@ async def show(
     attempt: Annotated[int | None, parameters.ATTEMPT],
     follow: Annotated[int, FOLLOW],
     last_id: LastEventId,
+    max_bytes: Annotated[int | None, MAX_BYTES],
 ) -> web.StreamResponse:
     """Get or follow a run's log.
 
@@ -67,20 +82,19 @@ async def show(
     """
     if follow:
         return await _follow(api, request, run_id, attempt, _start_position(last_id, attempt))
+    wanted = Wanted(run_id, attempt, max_bytes)
     try:
         async with request.app[LOCAL_READS].wait_and_hold():
-            return _text_response(
-                await api.logs.read(run_id, attempt=attempt, local=FORWARDED_HEADER in request.headers)
-            )
+            return await _read(api, wanted, local=FORWARDED_HEADER in request.headers)
     except LogOnMembers as found:
         async with request.app[REMOTE_READS].wait_and_hold():
-            return await _read_longest(api, request.app[PEERS], found.members, run_id, attempt)
+            return await _read_longest(api, request.app[PEERS], found.members, wanted)
     except LogElsewhere as elsewhere:
         peers = request.app[PEERS]
         if FORWARDED_HEADER in request.headers or elsewhere.node == peers.node:
             raise NotFound(str(elsewhere)) from None
         async with request.app[REMOTE_READS].wait_and_hold():
-            return await _read_remote(api, peers, elsewhere.node, run_id, attempt)
+            return await _read_remote(api, peers, elsewhere.node, wanted)
 
 
 async def _follow(
@@ -95,16 +109,14 @@ async def _follow(
     return await request.app[STREAMS].serve(request, events)
 
 
-async def _read_longest(
-    api: Scheduler, peers: Peers, members: Sequence[str], run_id: str, attempt: int | None
-) -> web.Response:
+async def _read_longest(api: Scheduler, peers: Peers, members: Sequence[str], wanted: Wanted) -> web.Response:
     """Read the log of a worker's attempt from every member, and return the longest copy."""
 
     async def read(member: str) -> web.Response | HoraeError:
         try:
             if member == peers.node:
-                return _text_response(await api.logs.read(run_id, attempt=attempt, local=True))
-            return await _read_remote(api, peers, member, run_id, attempt)
+                return await _read(api, wanted, local=True)
+            return await _read_remote(api, peers, member, wanted)
         except HoraeError as error:
             return error
 
@@ -124,20 +136,21 @@ async def _read_longest(
     return best
 
 
-async def _read_remote(api: Scheduler, peers: Peers, node: str, run_id: str, attempt: int | None) -> web.Response:
+async def _read_remote(api: Scheduler, peers: Peers, node: str, wanted: Wanted) -> web.Response:
     """Read a log from the node that has it, falling back to the log store if that node is unreachable."""
+    query = {"attempt": wanted.attempt, "max_bytes": wanted.bytes_max}
     try:
         return await peers.request(
             "GET",
             log_node_address(api, node),
-            f"/v1/runs/{run_id}/log",
-            params={} if attempt is None else {"attempt": str(attempt)},
+            f"/v1/runs/{wanted.run_id}/log",
+            params={name: str(value) for name, value in query.items() if value is not None},
             unreachable=f"The log is on node {node}, which is not responding.",
             kept_headers=(*LOG_HEADERS, "Retry-After"),
         )
     except PeerUnreachable as unreachable:
         try:
-            return _text_response(await api.logs.read(run_id, attempt=attempt, archived=True))
+            return await _read(api, wanted, archived=True)
         except LogStoreUnavailable:
             raise
         except HoraeError:
@@ -156,7 +169,10 @@ def _start_position(last_id: str | None, attempt: int | None) -> Position:
     return position
 
 
-def _text_response(log: RunLog) -> web.Response:
+async def _read(api: Scheduler, wanted: Wanted, *, local: bool = False, archived: bool = False) -> web.Response:
+    log = await api.logs.read(
+        wanted.run_id, attempt=wanted.attempt, bytes_max=wanted.bytes_max, local=local, archived=archived
+    )
     headers = {
         ATTEMPT_HEADER: str(log.attempt),
         TRUNCATED_HEADER: "true" if log.cut_bytes else "false",

@@ -9,6 +9,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
+from executor.base.output_limits import ATTEMPT_LOG_MIB_DEFAULT
 from node.base.keyring import KeyStore
 from node.base.names import label_error
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, DAY_S, FIRE_AHEAD_MAX_MS, MEMBER_RENEWALS_FACTOR, TAGS_MAX
@@ -238,6 +239,8 @@ class NodeConfig:
     """Time that HTTP calls get to finish during shutdown before they are killed and their runs requeued."""
     stop_attempts_on_exit: bool = False
     """Stop commands and containers at shutdown, instead of leaving them running for the next start."""
+    attempt_log_mib: int = ATTEMPT_LOG_MIB_DEFAULT
+    """Output that is kept of each attempt."""
     host: str = ""
     """Identifies the machine and data directory across restarts (see `AttemptLease.host`)."""
     runs_keep_days: float = RUNS_KEEP_DAYS_DEFAULT

@@ -6,7 +6,6 @@ The state does not record which member has a log, because that would enlarge eve
 from node.base.worker_protocol import Output, ProtocolError
 from node.runlogs.live_log import LiveLog
 from node.runlogs.store import RunLogs
-from node.runlogs.truncated import HEAD_BYTES_MAX
 from statemachine.model.records import Run, RunState, Token
 from statemachine.model.workers import WorkerSession, may_hold
 from statemachine.reader import StateReader
@@ -38,7 +37,7 @@ class LogReceiver:
                 await self._logs.discard_unfinished(*key)
             log = self._open[key] = self._logs.open(*key, run.team)
         if output.offset != log.total_bytes:
-            if not HEAD_BYTES_MAX <= log.total_bytes < output.offset:
+            if output.offset < log.total_bytes:
                 raise ProtocolError("output is out of order")
             log.skip(output.offset - log.total_bytes)
         log.write(output.data)

@@ -61,7 +61,9 @@ class TaskReport(TaskAttempt, frozen=True, kw_only=True):
         ),
     ]
     detail: Annotated[str | None, doc("Details of the outcome, such as an error message.")] = None
-    output: Annotated[str | None, doc("Text to store as the attempt's log.")] = None
+    output: Annotated[
+        str | None, doc("Text to store as the attempt's log. A line `[horae: N bytes were omitted]` records a cut.")
+    ] = None
     result: Annotated[Any, doc(f"JSON value that the task returned, at most {TASK_RESULT_BYTES_MAX // 1024} KiB.")] = (
         None
     )

@@ -1,7 +1,7 @@
 """The output of a running attempt: bounded in size, flushed to disk periodically and streamed to readers.
 
 The head is moved from memory to a file. The tail stays in memory and is saved every few seconds. Bytes between them are
-dropped and counted. If a disk write fails, the log stays in memory within the same bounds.
+dropped and counted. If the disk stalls or fails, the head stays in memory, and ends when that is full.
 """
 
 import asyncio
@@ -10,9 +10,10 @@ import logging
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
+from executor.base.output_limits import TAIL_BYTES_MAX, OutputLimits
 from node.interface.runs import LogPiece
 from node.runlogs.threads import in_order
-from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog
+from node.runlogs.truncated import TruncatedLog
 from raftlog.base.files import replace_file
 
 FLUSH_BYTES = 64 * 1024
@@ -65,7 +66,7 @@ class LiveFiles:
         """Read the log that a crashed process left in these files."""
         head, tail, tail_offset = b"", b"", 0
         with contextlib.suppress(FileNotFoundError):
-            head = self.read_head(0, HEAD_BYTES_MAX)
+            head = self._head.read_bytes()
         with contextlib.suppress(FileNotFoundError):
             saved = self._tail.read_bytes()
             tail_offset, tail = int.from_bytes(saved[:8], "big"), saved[8 : 8 + TAIL_BYTES_MAX]
@@ -80,7 +81,7 @@ class LiveFiles:
 class LiveLog:
     """The OutputSink of a running attempt. Use it only from the event loop thread."""
 
-    def __init__(self, run_id: str, attempt: int, files: LiveFiles, team: str = "") -> None:
+    def __init__(self, run_id: str, attempt: int, files: LiveFiles, limits: OutputLimits, team: str = "") -> None:
         self.team = team
         self.run_id = run_id
         self.attempt = attempt
@@ -89,6 +90,7 @@ class LiveLog:
         """Bytes written, including truncated ones."""
         self.ended = False
         self.is_discarded = False
+        self._limits = limits
         self._flushed = 0
         """Bytes of the head that have moved from memory to the file."""
         self._head = bytearray()
@@ -105,7 +107,10 @@ class LiveLog:
         self._is_suspended = False
 
     def write(self, data: bytes) -> None:
-        free_bytes = HEAD_BYTES_MAX - self._flushed - len(self._head)
+        free_bytes = 0
+        if self.total_bytes == self._flushed + len(self._head):  # The head has not ended.
+            size = min(len(data), self._limits.head_bytes_max - self.total_bytes)
+            free_bytes = self._limits.fitting_bytes(self, self._head, size)
         self.total_bytes += len(data)
         if free_bytes:
             self._head += data[:free_bytes]
@@ -120,7 +125,7 @@ class LiveLog:
         self._flush_later()
 
     def skip(self, size: int) -> None:
-        """Count bytes that the executor dropped. It keeps at least as much of the head and the tail as this log."""
+        """Count bytes that were dropped before they reached this log. They end the head, and a write must follow."""
         self.total_bytes += size
         self._tail.clear()
 
@@ -164,17 +169,26 @@ class LiveLog:
         return head_bytes + min(len(self._tail), TAIL_BYTES_MAX) if self._tail else head_bytes
 
     @property
+    def memory_bytes(self) -> int:
+        return len(self._head) + len(self._tail)
+
+    @property
     def is_in_memory(self) -> bool:
         """True if the whole log is in memory and no disk write is in progress or has failed."""
         return self._flushed == 0 and self._writing is None and not self._write_failed
 
     async def contents(self) -> TruncatedLog:
         """Return the log so far. Raises OSError."""
+        load = await self.loader()
+        return await in_order(self.run_id, load) if self._flushed else load()
+
+    async def loader(self) -> Callable[[], TruncatedLog]:
+        """Return a function that reads the log as it is now. It blocks and may raise OSError."""
         while self._writing is not None:
             await asyncio.wait([self._writing])
-        rest, tail, total_bytes = bytes(self._head), bytes(self._tail[-TAIL_BYTES_MAX:]), self.total_bytes
-        head = await in_order(self.run_id, self.files.read_head, 0, self._flushed) if self._flushed else b""
-        return _truncated(head + rest, tail, total_bytes)
+        flushed, total_bytes = self._flushed, self.total_bytes
+        rest, tail = bytes(self._head), bytes(self._tail[-TAIL_BYTES_MAX:])
+        return lambda: _truncated((self.files.read_head(0, flushed) if flushed else b"") + rest, tail, total_bytes)
 
     def contents_in_memory(self) -> TruncatedLog:
         assert self.is_in_memory, "part of the log is on disk"
@@ -193,7 +207,7 @@ class LiveLog:
             elif self.ended:
                 return
             else:
-                await self._wait_beyond(offset)
+                await self._wait_beyond(max(offset, self.total_bytes))  # Skipped bytes are nothing to read.
 
     async def _wait_beyond(self, offset: int) -> None:
         self._changed = self._changed or asyncio.Event()

@@ -10,18 +10,20 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from executor.base.fair_queue import FairQueue
-from node.base.s3 import S3Store, StoreError
+from node.base.s3 import S3Store, StoreError, in_store_thread
 from node.runlogs.local import FOLDER_DIGITS, SUFFIX, LogFolder
 from node.runlogs.threads import in_thread
 from node.runlogs.truncated import TruncatedLog, decode_log
 
 UPLOAD_CONCURRENCY = 4
 """Maximum number of concurrent uploads."""
+DOWNLOADS_MAX = 8
+"""Maximum number of concurrent downloads, each of which holds a whole log."""
 QUEUE_LENGTH_MAX = 100_000
 """Maximum queue length. At 100 logs per second, it covers a store outage of about 15 minutes."""
 RETRY_AFTER_S, RETRY_AFTER_MAX_S = 1.0, 60.0
 REQUEST_S = 20
-"""A log is about 1 MiB at most, so a slower request indicates a failure."""
+"""A compressed log rarely has more than a few MiB, so a slower request indicates a failure."""
 
 logger = logging.getLogger(__name__)
 
@@ -53,6 +55,7 @@ class LogStore:
         self._pending: set[str] = set()
         """Names of queued and uploading logs. Prevents a duplicate if the start-up scan finds a log being added."""
         self._changed = asyncio.Event()
+        self._downloads = asyncio.Semaphore(DOWNLOADS_MAX)
         self._uploaded = self._failed = self._dropped = 0
         self._idle = asyncio.Event()
         self._idle.set()
@@ -92,8 +95,9 @@ class LogStore:
 
     async def read(self, run_id: str, attempt: int) -> TruncatedLog | None:
         """Download a log, or return None if the store does not have it. Raises CorruptLog or StoreError."""
-        data = await self._store.get(_key(f"{run_id}.{attempt}{SUFFIX}"))
-        return None if data is None else decode_log(data)
+        async with self._downloads:
+            data = await self._store.get(_key(f"{run_id}.{attempt}{SUFFIX}"))
+            return None if data is None else await in_store_thread(lambda: decode_log(data))
 
     async def remove(self, runs: Sequence[tuple[str, int]]) -> None:
         """Delete the logs of runs, given as (run ID, attempt count) pairs, from the store. Raises StoreError."""

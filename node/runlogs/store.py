@@ -10,14 +10,16 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterator, Seque
 from dataclasses import dataclass
 from itertools import islice
 
+from executor.base.output_limits import ATTEMPT_LOG_MIB_DEFAULT, OutputLimits
 from node.base.s3 import S3Store, StoreError, in_store_thread
 from node.base.tasks import Tasks
 from node.interface.errors import HoraeError, LogStoreUnavailable, NotFound
 from node.interface.runs import LogPiece
 from node.runlogs.batcher import OVERHEAD_BYTES, SMALL_BYTES_MAX, LogBatcher
-from node.runlogs.live_log import PIECE_BYTES_MAX, LiveLog
+from node.runlogs.live_log import LiveLog
 from node.runlogs.local import FOLDER_SHIFT, LogFolder, is_run_id
 from node.runlogs.remote import LogStore, UploadStats
+from node.runlogs.replay import replay
 from node.runlogs.threads import in_order, in_thread
 from node.runlogs.truncated import CorruptLog, TruncatedLog
 from statemachine.model.records import Run
@@ -26,7 +28,7 @@ DISCARD_WAIT_S = 1.0
 """Time allowed for a log to be stored before it is deleted again."""
 REMOVE_RUNS_MAX = 500
 QUEUED_FILE_BYTES_MAX = 512 * 1024 * 1024
-"""Limit on the large logs that wait for a stalled disk. Further logs are dropped."""
+"""Limit on the memory of the large logs that wait for a stalled disk. Further logs are dropped."""
 
 logger = logging.getLogger(__name__)
 
@@ -44,7 +46,15 @@ class RunLogStats:
 class RunLogs:
     """The run logs of one node. Use it only from the event loop thread; slow disk I/O runs in other threads."""
 
-    def __init__(self, folder: LogFolder, *, node: str, store: S3Store | None = None) -> None:
+    def __init__(
+        self,
+        folder: LogFolder,
+        *,
+        node: str,
+        store: S3Store | None = None,
+        attempt_log_mib: int = ATTEMPT_LOG_MIB_DEFAULT,
+    ) -> None:
+        self._limits = OutputLimits(attempt_log_mib)
         self._folder = folder
         self._remote = None if store is None else LogStore(store, folder)
         self._node = node
@@ -63,7 +73,7 @@ class RunLogs:
 
     def open(self, run_id: str, attempt: int, team: str = "") -> LiveLog:
         """Create the live log that receives an attempt's output."""
-        live = LiveLog(run_id, attempt, self._folder.live_files(run_id, attempt), team)
+        live = LiveLog(run_id, attempt, self._folder.live_files(run_id, attempt), self._limits, team)
         self._live[run_id, attempt] = live
         return live
 
@@ -117,7 +127,7 @@ class RunLogs:
 
     def _queue_file(self, live: LiveLog, upload: bool) -> bool:
         """Store a log in its own file, in the background. Return False if too many are waiting for the disk."""
-        size = live.retained_bytes + OVERHEAD_BYTES
+        size = live.memory_bytes + OVERHEAD_BYTES
         if self._queued_file_bytes + size > QUEUED_FILE_BYTES_MAX:
             live.discard()
             return False
@@ -131,16 +141,16 @@ class RunLogs:
 
     async def _write_file(self, live: LiveLog, upload: bool) -> None:
         try:
-            log = await live.contents()
-            await in_order(live.run_id, self._store_file, live, log)
+            await in_order(live.run_id, self._store_file, live, await live.loader())
         except OSError as error:
             self._on_lost([live.run_id], error)
         else:
             await self._on_stored([(live.run_id, live.attempt, live.team)], upload)
         self._discard_live(live)
 
-    def _store_file(self, live: LiveLog, log: TruncatedLog) -> None:
-        self._folder.write(live.run_id, live.attempt, log, live.team)
+    def _store_file(self, live: LiveLog, load: Callable[[], TruncatedLog]) -> None:
+        """Load the log only now, so that the logs that wait for this thread are not in memory."""
+        self._folder.write(live.run_id, live.attempt, load(), live.team)
         live.files.remove()
 
     async def _write_small(self, batch: Sequence[LiveLog]) -> None:
@@ -229,8 +239,7 @@ class RunLogs:
                 return
             except OSError:
                 pass  # `read` continues from the stored log, or reports the disk's error.
-        log = await self.read(run_id, attempt)
-        for piece in iter_pieces(log, offset) if log is not None else ():
+        async for piece in replay(lambda: self.read(run_id, attempt), offset):
             yield piece
 
     def check_not_expired(self, run_id: str, ended_ms: int | None) -> None:
@@ -348,14 +357,3 @@ class RunLogs:
             logger.error("failed to evict run logs: %s", error)
         finally:
             self._is_evicting = False
-
-
-def iter_pieces(log: TruncatedLog, offset: int) -> Iterator[LogPiece]:
-    """Yield the retained output from `offset` in pieces of at most PIECE_BYTES_MAX bytes."""
-    while True:
-        start, data = log.read(offset)
-        if not data:
-            return
-        data = data[:PIECE_BYTES_MAX]
-        offset = start + len(data)
-        yield LogPiece(offset=start, data=data)

@@ -8,17 +8,16 @@ import struct
 import zlib
 from dataclasses import dataclass
 
-HEAD_BYTES_MAX = 768 * 1024
-"""Bytes retained from the start of the output."""
-TAIL_BYTES_MAX = 256 * 1024
-"""Bytes retained from the end of the output, which usually explains a failure. About 3,000 lines."""
-TEXT_BYTES_MAX = HEAD_BYTES_MAX + TAIL_BYTES_MAX + 100
-"""Maximum decompressed size of a log, including the truncation marker."""
+from executor.base.output_limits import ATTEMPT_LOG_MIB_MAX, MIB, TAIL_BYTES_MAX
+
+TEXT_BYTES_MAX = ATTEMPT_LOG_MIB_MAX * MIB + 100
+"""Maximum decompressed size of a log, including the truncation marker. Its node may have had any setting."""
 COMPRESSION_LEVEL = 6
 UNCOMPRESSED_BYTES_MAX = 1024
 """Logs up to this size are not compressed: setting up the compressor is slow and saves little."""
 _HEADER = b"\x1f\x8b\x08\x10\0\0\0\0\0\xff"
 """gzip header: deflate, comment present, no timestamp, unknown OS."""
+_MARKER = re.compile(rb"\n\[horae: ([1-9]\d{0,13}) bytes were omitted\]\n")
 _COMMENT = re.compile(rb"horae head=(\d{1,9}) cut=(\d{1,15})\Z")
 
 
@@ -46,17 +45,24 @@ class TruncatedLog:
 
     def text(self) -> bytes:
         """Return the log for display, with a marker line in place of omitted bytes."""
-        return self.head + truncation_marker(self.cut_bytes) + self.tail
+        return b"".join((self.head, truncation_marker(self.cut_bytes), self.tail))
 
-    def read(self, offset: int) -> tuple[int, bytes]:
-        """Return (start, data) for the contiguous output from `offset`. An offset in the omitted part moves to the
-        tail.
-        """
+    def shortened(self, bytes_max: int) -> TruncatedLog:
+        """Return the log with at most `bytes_max` bytes of output. The end is kept in preference to the start."""
+        if self.retained_bytes <= bytes_max:
+            return self
+        tail_bytes = min(bytes_max, TAIL_BYTES_MAX)
+        tail = (self.tail if self.cut_bytes else self.head[-tail_bytes:] + self.tail)[-tail_bytes:]
+        head = self.head[: bytes_max - len(tail)]
+        return TruncatedLog(head=head, tail=tail, cut_bytes=self.total_bytes - len(head) - len(tail))
+
+    def read(self, offset: int, size: int) -> tuple[int, bytes]:
+        """Return (start, data) for up to `size` contiguous bytes. An offset in the omitted part moves to the tail."""
         if offset < len(self.head):
-            return offset, self.head[offset:]
+            return offset, self.head[offset : offset + size]
         tail_offset = len(self.head) + self.cut_bytes
         start = max(offset, tail_offset)
-        return start, self.tail[start - tail_offset :]
+        return start, self.tail[start - tail_offset : start - tail_offset + size]
 
 
 def truncation_marker(cut_bytes: int) -> bytes:
@@ -65,6 +71,13 @@ def truncation_marker(cut_bytes: int) -> bytes:
     Its length is part of the stored format: `decode_log` uses it to find the tail.
     """
     return f"\n[horae: {cut_bytes} bytes were omitted]\n".encode() if cut_bytes else b""
+
+
+def split_at_marker(text: bytes) -> TruncatedLog:
+    """Return the log of a sender that has cut its own output, and has written the truncation marker in its place."""
+    if (found := _MARKER.search(text)) is None or found.end() == len(text):
+        return TruncatedLog(head=text)
+    return TruncatedLog(head=text[: found.start()], tail=text[found.end() :], cut_bytes=int(found[1]))
 
 
 def encode_log(log: TruncatedLog) -> bytes:

@@ -10,10 +10,10 @@ from statemachine.protocol.events import RunClaimed
 BUFFER_BYTES_MAX = 512
 """Small, because a burst keeps one buffer for each held result."""
 KEPT_BYTES_MAX = 1024 * 1024
-"""Output of one attempt that can stay in memory while it runs."""
+"""Output of one attempt that can stay in memory while it runs, apart from what all attempts share."""
 TEAM_BYTES_MAX = 256 * KEPT_BYTES_MAX
 """The same for all of a team's HTTP attempts, of which there can be thousands. Further output is dropped."""
-DROPPED = b"\n[horae: the rest was omitted, because the team's running attempts have too much output]\n"
+DROPPED = b"\n[horae: output is omitted from here, because the team's running attempts have too much output]\n"
 
 
 class AttemptLogs(Protocol):
@@ -22,7 +22,7 @@ class AttemptLogs(Protocol):
     def open(self, run_id: str, attempt: int, team: str) -> OutputSink: ...
 
     def close(self, log: Any, /) -> int | None:
-        """Finish a log that `open` returned. Return its retained size in bytes, or None if it is empty."""
+        """Finish a log that `open` returned. Return its size in bytes, or None if it is empty."""
         ...
 
     def discard(self, run_id: str, attempt: int) -> None:
@@ -39,6 +39,8 @@ class BufferedLog(msgspec.Struct, gc=False):
     """The output of running attempts by team, if this attempt counts towards TEAM_BYTES_MAX."""
     counted_bytes: int = 0
     _is_cut: bool = False
+    _dropped_bytes: int = 0
+    _last_dropped: bytes = b""
     _buffer: bytes = b""
     _log: OutputSink | None = None
     _kept_bytes: int | None = None
@@ -48,6 +50,9 @@ class BufferedLog(msgspec.Struct, gc=False):
             self._buffer += data
         elif self.team_bytes is None or self._count(self.team_bytes, len(data)):
             self.open().write(data)
+        else:
+            self._dropped_bytes += len(data)
+            self._last_dropped = (self._last_dropped + data)[-BUFFER_BYTES_MAX:]
 
     def _count(self, team_bytes: dict[str, int], size: int) -> bool:
         """Count a write towards the team's limit, and return whether it is allowed."""
@@ -77,6 +82,13 @@ class BufferedLog(msgspec.Struct, gc=False):
                 self._log.write(self._buffer)
         return self._log
 
+    def _record_cut(self) -> None:
+        """Count the dropped output in the log. Its last bytes are kept, because a gap shows only in what follows it."""
+        if self._dropped_bytes > len(self._last_dropped):
+            self.skip(self._dropped_bytes - len(self._last_dropped))
+        if self._last_dropped:
+            self.open().write(self._last_dropped)
+
     def discard(self) -> None:
         """Drop the output. Nothing that is written afterwards is stored."""
         self.open()
@@ -87,8 +99,10 @@ class BufferedLog(msgspec.Struct, gc=False):
         return self._log is not None
 
     def close(self) -> int | None:
-        """Store the log. Return its retained size in bytes, or None if it is empty. Idempotent."""
+        """Store the log. Return its size in bytes, or None if it is empty. Idempotent."""
         if self._buffer or self._log is not None:
+            if self._is_cut:
+                self._record_cut()
             self._kept_bytes = self.logs.close(self.open())
             self._buffer, self._log = b"", None
         return self._kept_bytes

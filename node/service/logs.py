@@ -4,7 +4,8 @@ from collections.abc import AsyncIterator
 
 from node.interface.errors import LogElsewhere, LogLost, LogOnMembers, LogStoreUnavailable, NotFound, Unavailable
 from node.interface.runs import LogPiece, RunLog
-from node.runlogs.store import RunLogs, iter_pieces
+from node.runlogs.replay import replay
+from node.runlogs.store import RunLogs
 from node.runlogs.truncated import TruncatedLog
 from node.service.core.base import BaseService, Dependencies
 from node.service.search.history import RunHistory
@@ -32,30 +33,38 @@ class Logs(BaseService):
         self._logs = logs
 
     async def read(
-        self, run_id: str, *, attempt: int | None = None, archived: bool = False, local: bool = False
+        self,
+        run_id: str,
+        *,
+        attempt: int | None = None,
+        bytes_max: int | None = None,
+        archived: bool = False,
+        local: bool = False,
     ) -> RunLog:
-        """Return an attempt's output. The default is the running attempt, or else the latest."""
+        """Return an attempt's output, cut to `bytes_max`. The default is the running attempt, or else the latest."""
         run = await self.get_run(run_id)
         latest = run.attempts[-1].attempt if run.attempts and run.state is not RunState.RUNNING else run.attempt
         attempt = attempt or latest
         log = await self._stored_log(run, attempt, archived=archived, local=local)
         if log is None:
             return RunLog(attempt=attempt, output=b"")
+        if bytes_max is not None:
+            log = log.shortened(bytes_max)
         return RunLog(attempt=attempt, output=log.text(), cut_bytes=log.cut_bytes)
 
     async def follow(
         self, run_id: str, *, attempt: int, offset: int = 0, archived: bool = False, local: bool = False
     ) -> AsyncIterator[LogPiece]:
-        """Yield an attempt's output from byte `offset` until it ends. Errors are raised before the first piece."""
+        """Yield an attempt's output from byte `offset` until it ends."""
         run = await self.get_run(run_id)
         is_live = False
         if not archived and (self._logs.is_live(run_id, attempt) or not self._ran_on_worker(run, attempt)):
             async for piece in self._logs.follow(run_id, attempt, offset):
                 is_live = True
                 yield piece
-        log = None if is_live else await self._stored_log(run, attempt, archived=archived, local=local)
-        for piece in iter_pieces(log, offset) if log is not None else ():
-            yield piece
+        if not is_live:
+            async for piece in replay(lambda: self._stored_log(run, attempt, archived=archived, local=local), offset):
+                yield piece
 
     async def get_run(self, run_id: str) -> Run:
         """Return the run from a linearizable read or, without a quorum, a local one, so that logs stay readable."""
@@ -119,7 +128,8 @@ class Logs(BaseService):
         self, log: TruncatedLog | None, run_id: str, attempt: int, size: int | None, *, local: bool
     ) -> TruncatedLog | None:
         """Return `log` unless it is known to be only the start of one of `size` bytes. Raise LogOnMembers."""
-        if log is not None and (size == len(log.head) + len(log.tail) or self._logs.is_live(run_id, attempt)):
+        is_whole = log is not None and size is not None and log.total_bytes >= size
+        if is_whole or (log is not None and self._logs.is_live(run_id, attempt)):
             return log
         if not local and size != 0:
             detail = f"The log of attempt {attempt} of run {run_id} is on the members that its worker was connected to."

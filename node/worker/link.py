@@ -122,6 +122,7 @@ class Link:
         clock: MemberClock,
         random: Callable[[], float],
         has_attempts: Callable[[], bool],
+        attempt_log_mib: int,
     ) -> None:
         self._node = node
         self._addresses = addresses
@@ -149,7 +150,7 @@ class Link:
         self._created_s = clock.monotonic()
         self._workers: int | None = None
         """The number of workers in the cluster, once a member has sent it."""
-        self.output = OutputQueue(self._enqueue)
+        self.output = OutputQueue(self._enqueue, attempt_log_mib)
         self.member: str | None = None
         """The ID of the member that the worker is connected to."""
         self.timeout_scale = 1

@@ -7,11 +7,12 @@ import asyncio
 import logging
 from collections.abc import Callable
 
+from executor.base.output_limits import ATTEMPT_LOG_MIB_DEFAULT, MIB, SHARED_HEAD_BYTES, OutputLimits
 from executor.supervisor.output_buffer import OutputBuffer
 from node.base.worker_protocol import Output
 
 PIECE_BYTES_MAX = 64 * 1024
-FINISHED_BYTES_MAX = 128 * 1024 * 1024
+FINISHED_BYTES_MAX = SHARED_HEAD_BYTES + 128 * MIB
 """Memory for the logs of finished attempts whose results are not yet committed."""
 SEND_AFTER_S = 0.2
 """Delay before the output of a running attempt is sent, so that a short attempt needs only one message."""
@@ -22,8 +23,10 @@ logger = logging.getLogger(__name__)
 class AttemptOutput(OutputBuffer):
     """The OutputSink of one attempt. It passes itself to `enqueue` when it has something to send."""
 
-    def __init__(self, run_id: str, attempt: int, enqueue: Callable[[AttemptOutput], None]) -> None:
-        super().__init__(self._send_later)
+    def __init__(
+        self, run_id: str, attempt: int, enqueue: Callable[[AttemptOutput], None], limits: OutputLimits
+    ) -> None:
+        super().__init__(self._send_later, limits)
         self.run_id = run_id
         self.attempt = attempt
         self.is_queued = False
@@ -82,8 +85,11 @@ class AttemptOutput(OutputBuffer):
 class OutputQueue:
     """The run logs of a worker. Implements AttemptLogs."""
 
-    def __init__(self, enqueue: Callable[[AttemptOutput], None]) -> None:
+    def __init__(
+        self, enqueue: Callable[[AttemptOutput], None], attempt_log_mib: int = ATTEMPT_LOG_MIB_DEFAULT
+    ) -> None:
         self._enqueue = enqueue
+        self._limits = OutputLimits(attempt_log_mib)
         self._kept: dict[str, AttemptOutput] = {}
         self._finished: dict[str, int] = {}
         """The size of each finished log that is still kept, by run ID."""
@@ -91,11 +97,14 @@ class OutputQueue:
 
     def open(self, run_id: str, attempt: int, team: str = "") -> AttemptOutput:
         self.release(run_id)
-        output = self._kept[run_id] = AttemptOutput(run_id, attempt, self._enqueue)
+        output = self._kept[run_id] = AttemptOutput(run_id, attempt, self._enqueue, self._limits)
         return output
 
     def close(self, live: AttemptOutput) -> int | None:
-        """Finish a log. Return its retained size, or None if it is empty. The log is lost if too many are waiting."""
+        """Finish a log, which is lost if too many are waiting. Return the output's size, or None if it is empty.
+
+        The size includes omitted bytes, because only the member knows how much it stores.
+        """
         size, is_kept = live.retained_bytes, self._kept.get(live.run_id) is live
         is_lost = self._finished_bytes + size > FINISHED_BYTES_MAX
         if is_lost:
@@ -107,7 +116,7 @@ class OutputQueue:
             self._finished_bytes += size
         elif is_kept:
             del self._kept[live.run_id]
-        return size or None
+        return live.total_bytes or None
 
     def discard(self, run_id: str, attempt: int) -> None:
         if (output := self._kept.get(run_id)) is not None:

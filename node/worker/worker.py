@@ -58,6 +58,7 @@ class Worker:
             clock=member_clock,
             random=random,
             has_attempts=lambda: bool(self.runner.attempts),
+            attempt_log_mib=config.attempt_log_mib,
         )
         self.metrics = AttemptMetrics(
             running=lambda: self.runner.attempts.running_by_kind(),

@@ -2367,7 +2367,7 @@ class RunResponse(TypedDict):
     log_url: str
     """URL of the run's log."""
     log_bytes: NotRequired[int]
-    """Size of the last attempt's stored log."""
+    """Size of the last attempt's stored log. A worker includes the bytes that were cut."""
     retry_at: NotRequired[str]
     """Time of the next attempt."""
     parked: NotRequired[bool]
@@ -2480,7 +2480,7 @@ class TaskReport(TypedDict):
     detail: NotRequired[str | None]
     """Details of the outcome, such as an error message."""
     output: NotRequired[str | None]
-    """Text to store as the attempt's log."""
+    """Text to store as the attempt's log. A line `[horae: N bytes were omitted]` records a cut."""
     result: NotRequired[Any]
     """JSON value that the task returned, at most 16 KiB."""
     retry: NotRequired[bool]
@@ -2782,7 +2782,7 @@ class RunCancelledResponse(TypedDict):
     log_url: str
     """URL of the run's log."""
     log_bytes: NotRequired[int]
-    """Size of the last attempt's stored log."""
+    """Size of the last attempt's stored log. A worker includes the bytes that were cut."""
     retry_at: NotRequired[str]
     """Time of the next attempt."""
     parked: NotRequired[bool]

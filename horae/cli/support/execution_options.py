@@ -2,6 +2,7 @@
 
 import click
 
+from executor.base.output_limits import ATTEMPT_LOG_MIB_MAX
 from horae.cli.support.options import FILE, Duration, NumberRange, parse_tags, setting_for
 from horae.cli.support.output import combined
 from horae.server.execution import LOG_FORMATS, LOG_LEVELS, ExecutionSettings
@@ -126,6 +127,11 @@ execution_options = combined(
         type=click.IntRange(0, NODE_SLOTS_MAX),
         help="Maximum concurrent command attempts on this node. They count towards --slots. [default: --slots if it is "
         "set, else 256]",
+    ),
+    setting(
+        "--attempt-log-mib",
+        type=click.IntRange(1, ATTEMPT_LOG_MIB_MAX),
+        help="Output to keep of each attempt, in MiB. A longer log loses its middle. Set it on members and workers.",
     ),
     tag_option,
     setting(

@@ -4,9 +4,8 @@ import msgspec
 import pytest
 
 from executor.base.interface import Outcome, OutcomeKind, SurvivingAttempt
-from executor.supervisor import output_buffer, protocol
+from executor.supervisor import protocol
 from executor.supervisor.protocol import Forget, Hello, Output, Read, Renew, Stop
-from node.runlogs import truncated
 
 KEY = ("r", 7)
 ATTEMPT = {"run_id": "r", "fence_token": 7, "attempt": 1, "started_ms": 5, "is_running": True}
@@ -35,8 +34,3 @@ def test_node_understands_an_earlier_supervisor() -> None:
     decoded = protocol.OUTPUT.decode(output)
     assert decoded == Output(KEY, 3, b"a", Outcome(kind=OutcomeKind.LOST, status=3, detail="x"))
     assert decoded.outcome.finished_ms == 9
-
-
-def test_supervisor_keeps_all_output_that_a_run_log_keeps() -> None:
-    assert output_buffer.HEAD_BYTES >= truncated.HEAD_BYTES_MAX
-    assert output_buffer.TAIL_BYTES >= truncated.TAIL_BYTES_MAX

@@ -13,11 +13,11 @@ import pytest
 from msgspec.structs import replace
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, SurvivingAttempt, Unavailable
+from executor.base.output_limits import MIB
 from executor.base.owner import Owner
 from executor.supervisor import client, protocol
 from executor.supervisor.client import SupervisedExecutor
 from executor.supervisor.lease import boot_time_s
-from executor.supervisor.output_buffer import HEAD_BYTES, TAIL_BYTES
 from executor.supervisor.settings import Settings
 from tests.support.docker_engine import engine_request
 from tests.support.executor import containers
@@ -122,7 +122,7 @@ async def test_running_and_finished_commands_survive_a_restart(node: Node, tmp_p
 
 
 async def test_output_is_masked_and_bounded_while_the_node_is_away(node: Node, tmp_path: Path) -> None:
-    line = "echo up; until [ -e go ]; do sleep 0.02; done; echo $KEY; head -c 3000000 /dev/zero; echo $KEY; touch done"
+    line = "echo up; until [ -e go ]; do sleep 0.02; done; echo $KEY; head -c 12000000 /dev/zero; echo $KEY; touch done"
     await node.start(shell(line, cwd=str(tmp_path), env={"KEY": "hunter2!"}, secret_values=("hunter2!",)))
     await node.stop()
     (tmp_path / "go").touch()
@@ -130,8 +130,8 @@ async def test_output_is_masked_and_bounded_while_the_node_is_away(node: Node, t
     outcome, output = await node.attach(shell(line))  # the new node does not know the secret
     assert outcome.kind == OutcomeKind.SUCCEEDED
     assert output.data.replace(b"\0", b"") == b"up\n***\n***\n"
-    assert len(output.data) + output.skipped == 3_000_011
-    assert HEAD_BYTES + TAIL_BYTES <= len(output.data) < 1_500_000
+    assert len(output.data) + output.skipped == 12_000_011
+    assert len(output.data) == 10 * MIB
     assert [path.name for path in node.files("*") if path.stat().st_size] == []
 
 

@@ -172,6 +172,12 @@ async def test_received_request_keeps_its_memory_while_other_calls_wait_for_some
     assert {await call.code() for call in calls} == {Code.OK}
 
 
+async def test_long_log_fits_in_the_default_message_size(rpc: Api, backend: Backend) -> None:
+    run_id = backend.finish(backend.fire(await backend.create_job()), bytes(5_000_000))
+    assert (await rpc("GetRunLog", run_id=run_id)).cut_bytes == 1_000_000
+    assert sum([len(event.output) async for event in rpc("FollowRunLog", run_id=run_id)]) == 5_000_000
+
+
 async def test_log_is_read_and_followed(rpc: Api, backend: Backend) -> None:
     run_id = backend.fire(await backend.create_job())
     backend.finish(run_id, b"done \xff")

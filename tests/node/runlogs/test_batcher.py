@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from executor.base.output_limits import OutputLimits
 from node.base.tasks import Tasks
 from node.runlogs import batcher
 from node.runlogs.batcher import LogBatcher
@@ -41,7 +42,7 @@ def small(disk: BlockingDisk) -> LogBatcher:
 
 
 def ended(run_id: str, output: bytes = b"x") -> LiveLog:
-    live = LiveLog(run_id, 1, LiveFiles(Path("/nowhere"), run_id))
+    live = LiveLog(run_id, 1, LiveFiles(Path("/nowhere"), run_id), OutputLimits(1))
     live.write(output)
     live.end()
     return live

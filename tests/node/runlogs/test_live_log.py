@@ -10,11 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from executor.base.output_limits import MIB, OWN_HEAD_BYTES, TAIL_BYTES_MAX, OutputLimits
 from node.interface.runs import LogPiece
 from node.runlogs import live_log
 from node.runlogs.live_log import FLUSH_BYTES, LiveFiles, LiveLog
-from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog
+from node.runlogs.truncated import TruncatedLog
 
+HEAD_BYTES_MAX = OutputLimits(1).head_bytes_max
 RETAINED_BYTES_MAX = HEAD_BYTES_MAX + TAIL_BYTES_MAX
 PIECE = bytes(range(256)) * 256
 
@@ -28,7 +30,7 @@ def expected(whole: bytes) -> TruncatedLog:
 
 @pytest.fixture
 def live(tmp_path: Path) -> LiveLog:
-    return LiveLog("r", 1, LiveFiles(tmp_path / "live", "r.1"))
+    return LiveLog("r", 1, LiveFiles(tmp_path / "live", "r.1"), OutputLimits(1))
 
 
 async def followed(live: LiveLog, offset: int = 0) -> list[tuple[int, bytes]]:
@@ -59,7 +61,7 @@ def test_head_and_tail_are_retained_and_omitted_bytes_counted(
     tmp_path_factory: pytest.TempPathFactory, sizes: list[int]
 ) -> None:
     async def check() -> None:
-        live, whole = LiveLog("r", 1, LiveFiles(tmp_path_factory.mktemp("x"), "r.1")), b""
+        live, whole = LiveLog("r", 1, LiveFiles(tmp_path_factory.mktemp("x"), "r.1"), OutputLimits(1)), b""
         for number, size in enumerate(sizes):
             piece = (PIECE[number:] * (size // len(PIECE) + 2))[:size]
             live.write(piece)
@@ -155,3 +157,28 @@ async def test_output_stays_in_memory_after_a_disk_error(
     live.end()
     assert await live.contents() == TruncatedLog(head=PIECE * 3)
     assert [record.levelname for record in caplog.records if record.name == live_log.__name__] == ["ERROR"]
+
+
+async def test_output_after_a_gap_is_not_joined_to_the_head(live: LiveLog) -> None:
+    live.write(b"start")
+    live.skip(100)
+    reader = asyncio.create_task(followed(live))
+    await asyncio.sleep(0)  # The reader must wait in the gap, not spin.
+    live.write(b"end")
+    live.end()
+    assert await reader == [(0, b"start"), (105, b"end")]
+    assert await live.contents() == TruncatedLog(head=b"start", tail=b"end", cut_bytes=100)
+
+
+async def test_logs_share_a_memory_limit_while_the_disk_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("executor.base.output_limits.SHARED_HEAD_BYTES", 3 * MIB)
+    (tmp_path / "file").touch()
+    limits = OutputLimits()
+    logs = [LiveLog("r", number, LiveFiles(tmp_path / "file", "r"), limits) for number in range(4)]
+    for _ in range(80):
+        for log in logs:
+            log.write(PIECE)
+    for log in logs:
+        log.end()
+    assert sum(log.memory_bytes for log in logs) == 4 * (OWN_HEAD_BYTES + TAIL_BYTES_MAX) + 3 * MIB
+    assert [(await log.contents()).total_bytes for log in logs] == [5 * MIB] * 4

@@ -4,11 +4,13 @@ import asyncio
 import errno
 import random
 import threading
+import tracemalloc
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from executor.base.output_limits import MIB
 from node.interface.errors import NotFound
 from node.runlogs import batcher
 from node.runlogs.batcher import SMALL_BYTES_MAX
@@ -294,3 +296,29 @@ async def test_hung_disk_delays_nothing_else(logs: RunLogs, monkeypatch: pytest.
             is_back.set()
         await logs.flush()
     assert (logs.stats.lost, await followed(logs)) == (2, LONG)
+
+
+@pytest.mark.parametrize(("setting_mib", "cut_bytes"), [(10, 0), (2, 5_000_000 - 2 * MIB)])
+async def test_setting_decides_how_much_is_kept(tmp_path: Path, setting_mib: int, cut_bytes: int) -> None:
+    logs = RunLogs(LogFolder(tmp_path / "logs", bytes_max=10**9), node="n1", attempt_log_mib=setting_mib)
+    write_log(logs, RUN_ID, b"line\n" * 1_000_000)
+    await logs.flush()
+    log = await opened(tmp_path).read(RUN_ID, 1)
+    assert log is not None and (log.total_bytes, log.cut_bytes) == (5_000_000, cut_bytes)
+    assert await followed(logs) == log.head + log.tail
+
+
+async def test_slow_readers_hold_little_memory_and_learn_of_a_deletion(logs: RunLogs) -> None:
+    write_log(logs, RUN_ID, bytes(10 * MIB))
+    await logs.flush()
+    readers = [logs.follow(RUN_ID, 1, 0) for _ in range(8)]
+    tracemalloc.start()
+    try:
+        for reader in readers:
+            await anext(reader)
+        assert tracemalloc.get_traced_memory()[0] < 20 * MIB  # The last load may not be freed yet.
+    finally:
+        tracemalloc.stop()
+    await logs.remove(RUN_ID, 1)
+    with pytest.raises(NotFound):
+        _ = [piece async for piece in readers[0]]

@@ -6,9 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from executor.base.output_limits import ATTEMPT_LOG_MIB_MAX, TAIL_BYTES_MAX, OutputLimits
 from node.runlogs.truncated import (
-    HEAD_BYTES_MAX,
-    TAIL_BYTES_MAX,
     CorruptLog,
     TruncatedLog,
     decode_log,
@@ -16,6 +15,7 @@ from node.runlogs.truncated import (
     truncation_marker,
 )
 
+HEAD_BYTES_MAX = OutputLimits(ATTEMPT_LOG_MIB_MAX).head_bytes_max
 CUT = TruncatedLog(head=b"first\n", tail=b"\xff\x00last", cut_bytes=12)
 
 
@@ -49,11 +49,11 @@ def test_largest_log_round_trips() -> None:
     ],
 )
 def test_log_is_readable_from_any_offset(offset: int, read: tuple[int, bytes]) -> None:
-    assert CUT.read(offset) == read
+    assert CUT.read(offset, 100) == read
     assert (CUT.total_bytes, CUT.retained_bytes) == (24, 12)
 
 
-BOMB = encode_log(TruncatedLog(head=b"x" * (4 * HEAD_BYTES_MAX)))
+BOMB = encode_log(TruncatedLog(head=b"x" * (HEAD_BYTES_MAX + 2 * TAIL_BYTES_MAX)))
 
 
 @pytest.mark.parametrize(
@@ -64,3 +64,16 @@ BOMB = encode_log(TruncatedLog(head=b"x" * (4 * HEAD_BYTES_MAX)))
 def test_corrupt_or_oversized_data_is_rejected(data: bytes) -> None:
     with pytest.raises(CorruptLog):
         decode_log(data)
+
+
+@pytest.mark.parametrize(
+    ("log", "bytes_max", "shortened"),
+    [
+        (CUT, 12, CUT),
+        (CUT, 8, TruncatedLog(head=b"fi", tail=CUT.tail, cut_bytes=16)),
+        (CUT, 2, TruncatedLog(head=b"", tail=b"st", cut_bytes=22)),
+        (TruncatedLog(head=b"abcd", tail=b"e"), 3, TruncatedLog(head=b"", tail=b"cde", cut_bytes=2)),
+    ],
+)
+def test_shortened_log_keeps_its_end(log: TruncatedLog, bytes_max: int, shortened: TruncatedLog) -> None:
+    assert log.shortened(bytes_max) == shortened

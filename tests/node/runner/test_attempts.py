@@ -336,7 +336,7 @@ async def test_the_output_of_a_teams_running_calls_is_limited(
         harness.attempts.step()
         await settle()
         await harness.gate.let(name)
-    assert harness.sink.outputs == [("a", b"began\n"), ("b", buffered_log.DROPPED), ("c", b"began\n")]
+    assert harness.sink.outputs == [("a", b"began\n"), ("b", buffered_log.DROPPED + b"began\n"), ("c", b"began\n")]
 
 
 def paced(run_id: str, until_ms: int) -> ClaimedAttempt:

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from executor.base.output_limits import MIB, TAIL_BYTES_MAX
 from node.base.clock import rfc3339
 from node.base.worker_protocol import JoinRejected
-from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX
 from node.service.secrets import SecretRequest
 from node.worker.clock import MemberClock
 from node.worker.output import FINISHED_BYTES_MAX, AttemptOutput, OutputQueue
@@ -68,10 +68,10 @@ async def test_a_change_withdraws_an_unstarted_claim(member: Member, change: str
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("size", [10, 100_000, 3_000_000])
+@pytest.mark.parametrize("size", [10, 100_000, 5_000_000, 11_000_000])
 async def test_the_result_and_the_whole_log_survive_a_lost_connection(member: Member, size: int) -> None:
     worker, _ = await member.start_worker()
-    member.target.output = (b"0123456789" * size)[:size]
+    member.target.output = b"0123456789" * (size // 10)
     run = await member.start_run()
     await eventually(lambda: member.live.logs.is_live(run.run_id, 1))
     await anext(member.api.logs.follow(run.run_id, attempt=1))
@@ -82,8 +82,19 @@ async def test_the_result_and_the_whole_log_survive_a_lost_connection(member: Me
     finished = await member.live.wait_for_run(run, RunState.SUCCEEDED)
     log = await member.api.logs.read(run.run_id)
     assert log.output.startswith(b"0123456789") and log.output.endswith(b"789 end")
-    assert log.cut_bytes == max(size + 4 - HEAD_BYTES_MAX - TAIL_BYTES_MAX, 0)
+    assert log.cut_bytes == max(size + 4 - 10 * MIB, 0)
     assert (finished.attempt, len(member.target.assignments), worker.runner.session) == (1, 1, 1)
+
+
+@pytest.mark.slow
+async def test_a_log_is_found_if_the_member_keeps_less_than_the_worker(member: Member) -> None:
+    member.live.logs._limits.head_bytes_max = MIB
+    await member.start_worker()
+    member.target.output = bytes(3 * MIB)
+    member.target.done.set()
+    run = await member.live.wait_for_run(await member.start_run(), RunState.SUCCEEDED)
+    await member.live.logs.flush()
+    assert (await member.api.logs.read(run.run_id)).cut_bytes == 2 * MIB + 4 - TAIL_BYTES_MAX
 
 
 async def test_shutdown_ends_the_session_and_requeues_the_run(member: Member) -> None:
@@ -125,7 +136,7 @@ def test_skew_is_logged_once(ahead_ms: int, caplog: pytest.LogCaptureFixture) ->
 
 async def test_logs_beyond_the_memory_limit_are_dropped_until_results_are_committed() -> None:
     queued: list[AttemptOutput] = []
-    logs, data = OutputQueue(queued.append), bytes(HEAD_BYTES_MAX + TAIL_BYTES_MAX)
+    logs, data = OutputQueue(queued.append), bytes(MIB)
 
     def finish(run_id: str) -> None:
         (log := logs.open(run_id, 1)).write(data)

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.base.output_limits import OutputLimits
 from node.base.encryption import SecretCipher
 from node.base.keyring import KeyStore
 from node.runlogs.live_log import LiveFiles, LiveLog
@@ -84,7 +85,7 @@ class RecordingSink:
         self.losses.append((claim.run_id, cause))
 
     def open(self, run_id: str, attempt: int, team: str) -> LiveLog:
-        return LiveLog(run_id, attempt, LiveFiles(Path("/nowhere"), "x"))
+        return LiveLog(run_id, attempt, LiveFiles(Path("/nowhere"), "x"), OutputLimits(1))
 
     def close(self, log: LiveLog) -> int | None:
         log.end()

@@ -23,7 +23,7 @@ async def run_on_n2(pair: Pair, output: bytes = b"") -> str:
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_any_node_returns_the_log(pair: Pair, node: str) -> None:
-    run_id = await run_on_n2(pair, "grüße\n".encode() * 200_000)
+    run_id = await run_on_n2(pair, "grüße\n".encode() * 1_400_000)
     for query in ("", "?attempt=1"):
         response = await pair.clients[node].get(f"/v1/runs/{run_id}/log{query}")
         text = await response.text()
@@ -32,6 +32,17 @@ async def test_any_node_returns_the_log(pair: Pair, node: str) -> None:
         assert response.headers["Horae-Attempt"] == "1"
         assert response.headers["Horae-Log-Truncated"] == "true"
         assert response.headers["X-Content-Type-Options"] == "nosniff"
+
+
+@pytest.mark.parametrize("node", ["n1", "n2"])
+async def test_long_log_is_whole_unless_the_request_limits_it(pair: Pair, node: str) -> None:
+    output = b"line\n" * 1_000_000
+    path, client = f"/v1/runs/{await run_on_n2(pair, output)}/log", pair.clients[node]
+    whole = await client.get(path)
+    assert (await whole.read() == output, whole.headers["Horae-Log-Cut-Bytes"]) == (True, "0")
+    end = await client.get(f"{path}?max_bytes=5")
+    assert (await end.read()).endswith(b"]\nline\n") and end.headers["Horae-Log-Cut-Bytes"] == "4999995"
+    assert (await client.get(f"{path}?max_bytes=0")).status >= 400
 
 
 async def test_binary_output_is_returned_unchanged(pair: Pair) -> None:
