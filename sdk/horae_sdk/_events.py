@@ -1,4 +1,4 @@
-"""Decoding of a followed run log, which arrives as server-sent events."""
+"""A run log, and the decoding of a followed one, which arrives as server-sent events."""
 
 import base64
 import json
@@ -7,6 +7,14 @@ from typing import Any
 
 EVENT_BYTES_MAX = 1024 * 1024
 """Maximum size of an event: six times that of the largest event the server sends."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class StoredLog:
+    """The output of an attempt. If it is cut, a marker line replaces the `cut_bytes` bytes of its middle."""
+
+    output: bytes
+    cut_bytes: int
 
 
 @dataclass(frozen=True, kw_only=True)

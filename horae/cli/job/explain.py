@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 LOG_LINES = 10
 LOG_LINE_LENGTH_MAX = 500
+LOG_BYTES_MAX = 64 * 1024
 _ANSI_ESCAPE = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 
 
@@ -55,7 +56,7 @@ async def _log_tail(client: AsyncClient, run_id: str, attempt: int) -> list[str]
     from horae_sdk import ClientError
 
     try:
-        log = await client.run_log(run_id, attempt=attempt)
+        log = (await client.stored_log(run_id, attempt=attempt, max_bytes=LOG_BYTES_MAX)).output
     except ClientError as error:
         return [f"(the log is unavailable: {error.detail})"]
     lines = _ANSI_ESCAPE.sub("", log.decode(errors="replace")).rstrip().splitlines()

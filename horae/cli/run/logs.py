@@ -44,8 +44,8 @@ def logs(server: str, run_id: str, attempt: int | None, follow: bool, tail: int 
     """Print the output of a run.
 
     With --follow, the command waits for the run to start and reports new attempts and the final state on stderr.
-    Exits with 1 if any of the log is lost or cannot be reached. An empty log is not an error. For a job with
-    --all-nodes, it prints the log of each node in turn.
+    Exits with 1 if any of the log is lost or cannot be reached. An empty log is not an error, nor is one that was cut
+    for its size, which is reported on stderr. For a job with --all-nodes, it prints the log of each node in turn.
 
     \b
     Examples:
@@ -91,6 +91,7 @@ class LogPrinter:
     resumes_max: int | None = None
     events: int = 0
     """Number of events received so far."""
+    _cut_bytes: int = 0
     _is_line_open: bool = False
     _terminal: TerminalFilter = field(default_factory=TerminalFilter)
 
@@ -141,10 +142,18 @@ class LogPrinter:
             if self.follow:
                 await self._follow(run_id)
             else:
-                log = await self.client.run_log(run_id, attempt=self.attempt)
-                self._write(log[self._tail_start(log) :])
+                log = await self.client.stored_log(run_id, attempt=self.attempt)
+                self._write(log.output[self._tail_start(log.output) :])
+                self._cut_bytes = log.cut_bytes
         finally:
             self._end_output()
+            self._report_cut()
+
+    def _report_cut(self) -> None:
+        """Report the cut after the attempt's output, where a reader at a terminal still sees it."""
+        if self._cut_bytes:
+            self.note(f"--- this log is cut: {self._cut_bytes:,} bytes omitted from the middle")
+            self._cut_bytes = 0
 
     def _tail_start(self, log: bytes) -> int:
         """Return the offset of the first line to print."""
@@ -175,6 +184,7 @@ class LogPrinter:
             async for event in events:
                 self.events += 1
                 if event.piece is not None:
+                    self._cut_bytes += event.cut_bytes
                     if event.cut_bytes and not skip:
                         self.note(f"[{event.cut_bytes} bytes truncated]")
                     self._write(event.piece.data[skip:])
@@ -185,6 +195,8 @@ class LogPrinter:
                         continue
                     skip = 0 if attempts else skip
                     attempts.add(event.data.get("attempt"))
+                if event.name != "notice":
+                    self._report_cut()
                 if event.name != "end" or self.shows_end:
                     self.note(_format_event(event.name, event.data))
                 if event.name == "end" and (incomplete := event.data.get("incomplete_attempts")):

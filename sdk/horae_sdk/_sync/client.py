@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 
 import httpx
 
-from horae_sdk._events import EventDecoder, LogEvent
+from horae_sdk._events import EventDecoder, LogEvent, StoredLog
 from horae_sdk._failover import json_object
 from horae_sdk._requests import (
     DEFAULT_ADDRESS,
@@ -431,9 +431,14 @@ class Client:
 
     def run_log(self, run_id: str, *, attempt: int | None = None) -> bytes:
         """Return the stored output of an attempt (default: the latest), from whichever node has it."""
-        return self._transport.send(
-            "GET", with_query(path_of("runs", run_id, "/log"), {"attempt": attempt}), {}, expected_s=0
-        )
+        return (self.stored_log(run_id, attempt=attempt)).output
+
+    def stored_log(self, run_id: str, *, attempt: int | None = None, max_bytes: int | None = None) -> StoredLog:
+        """Return the output like `run_log`, with the size of its cut. `max_bytes` cuts a longer log further."""
+        target = with_query(path_of("runs", run_id, "/log"), {"attempt": attempt, "max_bytes": max_bytes})
+        headers: dict[str, str] = {}
+        output = self._transport.send("GET", target, {}, expected_s=0, on_headers=headers.update)
+        return StoredLog(output=output, cut_bytes=int(headers.get("horae-log-cut-bytes", 0)))
 
     def follow_log(
         self,

@@ -4,7 +4,7 @@
 import base64
 import ssl
 import time
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 
 import httpx
@@ -63,10 +63,12 @@ class Transport:
         repeatable: bool = True,
         retry: bool = True,
         expected_s: float | None = None,
+        on_headers: Callable[[Mapping[str, str]], None] = lambda headers: None,
     ) -> bytes:
         """Send a request and return the body of the first conclusive response. Raises ClientError.
 
-        The body is empty if a DELETE finds that an earlier try has deleted the object.
+        The body is empty if a DELETE finds that an earlier try has deleted the object. `on_headers` receives the
+        headers of a successful response.
 
         `expected_s` is 0 for a request that a healthy node answers at once, or the wait of a long poll, which extends
         the time limits. A node that stays silent beyond it is left early. Pass it for a write only if an abandoned try
@@ -92,6 +94,7 @@ class Transport:
                 continue
             if response.is_success:
                 self._prefer(address)
+                on_headers(response.headers)
                 return body
             if rejection := tries.rejected(address, response, body):
                 self._prefer(address)

@@ -36,6 +36,22 @@ def test_latest_started_run_is_printed(horae: Horae, server: Server) -> None:
     assert latest in horae("job", "logs", "beat").stderr
 
 
+@pytest.mark.slow
+def test_a_cut_is_reported_on_stderr(horae: Horae, server: Server) -> None:
+    backend, job_id = server.backend, create(horae)["job_id"]
+    quoted = backend.finish(backend.fire(job_id), b"a\n[horae: 7 bytes were omitted]\nb\n")
+    assert horae("run", "logs", quoted).stderr == ""
+    run_id = backend.finish(backend.fire(job_id), b"x" * (10 * 2**20 + 1229) + b"\nend\n")
+    for command in (
+        f"run logs {run_id}",
+        f"run logs {run_id} -f",
+        "job logs beat --tail 1",
+        "job logs beat --tail 1 -f",
+    ):
+        result = horae(*command.split())
+        assert result.stdout.endswith("end\n") and result.stderr.count("cut: 1,234 bytes") == 1, command
+
+
 def test_a_deleted_job_is_found_by_its_name(horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
     server.backend.finish(server.backend.fire(job_id), b"last words\n")
