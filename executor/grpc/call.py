@@ -12,9 +12,10 @@ import msgspec
 
 from executor.base.environment import attempt_metadata
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.base.output_limits import TAIL_BYTES_MAX
 from executor.base.pacing import write_paced
 from executor.base.text import one_line
-from executor.grpc.conversion import Conversion, Converters
+from executor.grpc.conversion import Conversion, Converted, Converters
 from executor.grpc.tunnel import Tunnel
 from executor.grpc.validation import BINARY_SUFFIX, decode_base64
 from executor.http.dialer import Dialer
@@ -91,7 +92,7 @@ async def _send(assignment: Assignment, channel: grpc.aio.Channel, messages: _Me
         text = target.get("request")
         request = await messages.convert(assignment.args if text is None else text.encode(), is_response=False)
     method: Any = channel.unary_unary(f"/{target['rpc']}")
-    return await method(request, metadata=_metadata(assignment), timeout=deadline_s - loop.time()) or b""
+    return await method(request.data, metadata=_metadata(assignment), timeout=deadline_s - loop.time()) or b""
 
 
 async def _failed(error: grpc.aio.AioRpcError, output: OutputSink) -> Outcome:
@@ -106,12 +107,21 @@ async def _succeeded(messages: _Messages, response: bytes, output: OutputSink) -
     detail = None
     try:
         async with asyncio.timeout(DECODE_TIMEOUT_S):
-            text = await messages.convert(response, is_response=True)
+            converted = await messages.convert(response, is_response=True)
     except (_Failed, TimeoutError) as error:
         detail = one_line(f"the response cannot be shown as JSON: {str(error) or 'timed out'}")
     else:
-        await write_paced(text, output.write)
+        await _write(converted, output)
     return Outcome(kind=OutcomeKind.SUCCEEDED, status=grpc.StatusCode.OK.value[0], detail=detail)
+
+
+async def _write(response: Converted, output: OutputSink) -> None:
+    rest = response.data
+    if response.cut_bytes:
+        await write_paced(rest[:-TAIL_BYTES_MAX], output.write)
+        output.skip(response.cut_bytes)
+        rest = rest[-TAIL_BYTES_MAX:]
+    await write_paced(rest, output.write)
 
 
 def _channel(destination: str, target: Mapping[str, Any]) -> grpc.aio.Channel:
@@ -152,7 +162,7 @@ class _Messages:
         self._reflected: list[tuple[bytes, bytes]] = []
         self._paths = list(REFLECTION_PATHS)
 
-    async def convert(self, data: bytes, *, is_response: bool) -> bytes:
+    async def convert(self, data: bytes, *, is_response: bool) -> Converted:
         """Convert the JSON request to protobuf, or the protobuf response to JSON. Raises _Failed."""
         while True:
             converted = await self._converters.convert(
@@ -167,7 +177,7 @@ class _Messages:
             if converted.error is not None:
                 raise _Failed(converted.error)
             if not converted.queries:
-                return converted.data
+                return converted
             for query in converted.queries:
                 self._reflected.append((query, await self._reflect(query)))
                 size = sum(len(response) for _, response in self._reflected)

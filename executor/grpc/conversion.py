@@ -42,6 +42,8 @@ class Converted(msgspec.Struct, frozen=True, kw_only=True):
     """The converted data, or the reflection requests that must be answered first, or an error message."""
 
     data: bytes = b""
+    cut_bytes: int = 0
+    """Bytes omitted from a long response, before the last TAIL_BYTES_MAX of `data`."""
     queries: list[bytes] = []
     error: str | None = None
 

@@ -13,12 +13,13 @@ from google.protobuf.descriptor import Descriptor, MethodDescriptor
 from google.protobuf.message import DecodeError
 from grpc_reflection.v1alpha.reflection_pb2 import ServerReflectionRequest, ServerReflectionResponse
 
+from executor.base.output_limits import TAIL_BYTES_MAX
 from executor.base.text import one_line
 from executor.grpc.conversion import CPU_S_MAX, LENGTH_BYTES, MEMORY_BYTES_MAX, Conversion, Converted, frame
 
 JSON_BYTES_MAX = 1024 * 1024
-"""A longer response is truncated. A run log keeps no more than this."""
-REQUEST_BYTES_MAX = 1024 * 1024
+"""A longer response loses its middle, because each running call holds its JSON in the node's memory."""
+REQUEST_BYTES_MAX = JSON_BYTES_MAX
 
 
 class _Rejected(Exception):
@@ -92,7 +93,7 @@ def _convert(conversion: Conversion) -> bytes:
     if conversion.is_response:
         response = message_factory.GetMessageClass(method.output_type).FromString(conversion.data)
         value = json_format.MessageToDict(response, always_print_fields_with_no_presence=True, descriptor_pool=schema)
-        return json.dumps(value, ensure_ascii=False, indent=2).encode()[: JSON_BYTES_MAX - 1] + b"\n"
+        return json.dumps(value, ensure_ascii=False, indent=2).encode() + b"\n"
     request, value = message_factory.GetMessageClass(method.input_type)(), json.loads(conversion.data)
     if value is not None:
         if not isinstance(value, dict) and method.input_type.file.package != "google.protobuf":
@@ -106,9 +107,17 @@ def _convert(conversion: Conversion) -> bytes:
     return request.SerializeToString()
 
 
+def _shortened(data: bytes) -> Converted:
+    """Cut a long response. A request always fits."""
+    if len(data) <= JSON_BYTES_MAX:
+        return Converted(data=data)
+    kept = data[: JSON_BYTES_MAX - TAIL_BYTES_MAX] + data[-TAIL_BYTES_MAX:]
+    return Converted(data=kept, cut_bytes=len(data) - len(kept))
+
+
 def _respond(conversion: Conversion) -> Converted:
     try:
-        return Converted(data=_convert(conversion))
+        return _shortened(_convert(conversion))
     except _NeedsReflection as needed:
         return Converted(queries=list(needed.args))
     except MemoryError:

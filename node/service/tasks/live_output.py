@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from node.interface.tasks import TaskHeartbeat
 from node.runlogs.live_log import LiveLog
 from node.runlogs.store import RunLogs
+from node.runlogs.truncated import split_at_marker
 from node.service.core.base import BaseService, Dependencies
 from statemachine.model.records import RunState
 
@@ -41,8 +42,14 @@ class LiveOutput(BaseService):
                 self._open[key] = log, asyncio.get_running_loop().call_later(SILENT_S, self._drop, key)
 
     def finish(self, run_id: str, attempt: int, team: str, output: bytes) -> None:
-        """Store the whole output of an attempt."""
-        self._logs.close(self._continued((run_id, attempt), team, output))
+        """Store the output of an attempt, from which the worker may have cut the middle."""
+        log = self._continued((run_id, attempt), team, b"")
+        rest = split_at_marker(output[log.total_bytes :])
+        log.write(rest.head)
+        if rest.cut_bytes:
+            log.skip(rest.cut_bytes)
+            log.write(rest.tail)
+        self._logs.close(log)
 
     def _continued(self, key: tuple[str, int], team: str, output: bytes) -> LiveLog:
         if key in self._open:

@@ -37,14 +37,19 @@ class Output:
 
     def __init__(self) -> None:
         self._data = bytearray()
+        self._cut_bytes = 0
 
     def add(self, data: bytes) -> None:
         self._data += data
         if len(self._data) > OUTPUT_BYTES_MAX:
-            self._data[OUTPUT_BYTES_MAX // 2 : -OUTPUT_BYTES_MAX // 2] = b"\n[truncated]\n"
+            self._cut_bytes += len(self._data) - OUTPUT_BYTES_MAX
+            del self._data[OUTPUT_BYTES_MAX // 2 : -OUTPUT_BYTES_MAX // 2]
 
     def text(self) -> str:
-        return self._data.decode(errors="replace")
+        """Return the output, with the line from which the node learns the size of a cut."""
+        marker = b"\n[horae: %d bytes were omitted]\n" % self._cut_bytes if self._cut_bytes else b""
+        middle = OUTPUT_BYTES_MAX // 2
+        return (self._data[:middle] + marker + self._data[middle:]).decode(errors="replace")
 
     def settled_text(self) -> str:
         """Return the whole lines with which `text` will always start."""

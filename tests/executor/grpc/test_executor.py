@@ -69,6 +69,18 @@ def server_credentials(authority: Authority, name: str, *, wants_client: bool = 
     return grpc.ssl_server_credentials(pairs, authority.file.read_bytes() if wants_client else None, wants_client)
 
 
+async def test_long_response_is_logged_with_its_end_and_the_size_of_the_cut(executor: GrpcExecutor) -> None:
+    async def respond(request: Any, context: Any) -> bytes:
+        return Report(title="x" * 2_000_000, rows=7).SerializeToString()
+
+    output = Collected()
+    async with grpc_server(respond) as server:
+        target = {"type": "grpc", "address": server.address, "rpc": RPC, "plaintext": True}
+        await executor.run(replace(assignment("", args=b"null", timeout_s=60), target=target), output)
+    shown = json.loads(output.data)
+    assert (len(output.data), len(shown["title"]) + output.skipped, shown["rows"]) == (2**20, 2_000_000, 7)
+
+
 @pytest.mark.slow
 async def test_example(tmp_path: Path) -> None:
     async def echo_token(request: Any, context: Any) -> bytes:

@@ -7,6 +7,7 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from horae_sdk import AsyncClient
+from horae_sdk.tasks.calls import OUTPUT_BYTES_MAX, Output
 from httpapi.middleware import request_limits
 from statemachine.model.limits import TASK_RESULT_BYTES_MAX
 from tests.support.httpapi.backend import Backend
@@ -103,6 +104,20 @@ async def test_an_open_poll_delays_neither_writes_nor_shutdown(
         await create_job(api)
         await api.app.shutdown()
         assert (await poll)["runs"] == []
+
+
+async def test_cut_that_a_task_worker_made_is_recorded(api: TestClient, client: AsyncClient, backend: Backend) -> None:
+    run_id = backend.fire((await create_job(api, target=TARGET, schedule=None, run_in=0))["job_id"])
+    [run] = (await send(api, "POST", f"{SHOP}:poll", POLL))["runs"]
+    output, attempt = Output(), {"run_id": run_id, "fence_token": run["fence_token"]}
+    for _ in range(100):
+        output.add(b"line\n" * 1000)
+    beat = attempt | {"output": output.settled_text()}
+    await send(api, "POST", f"{SHOP}:poll", POLL | {"sequence": 2, "capacity": 0, "heartbeats": [beat]})
+    result = REPORT | attempt | {"output": output.text()}
+    await send(api, "POST", f"{SHOP}:poll", POLL | {"sequence": 3, "capacity": 0, "results": [result]})
+    log = await client.stored_log(run_id)
+    assert (log.output.decode(), log.cut_bytes) == (output.text(), 500_000 - OUTPUT_BYTES_MAX)
 
 
 async def test_output_is_readable_as_soon_as_its_result_is(

@@ -41,7 +41,7 @@ async def test_child_is_reused_and_each_run_gets_its_own_output(slot: ProcessSlo
     assert (first["outcome"], first["output"]) == ("succeeded", "a\n\ufffd from C\n")
     failed = await attempt(slot, "speak", {"text": "b", "times": 10**6, "fails": True}).run()
     assert (failed["outcome"], failed["detail"]) == ("failed", "SystemExit: 3")
-    assert [failed["output"].count(text) for text in ("[truncated]", "from C", "Traceback")] == [1, 1, 1]
+    assert [failed["output"].count(text) for text in ("bytes were omitted]", "from C", "Traceback")] == [1, 1, 1]
     assert len(failed["output"]) < 2**16
     assert (await attempt(slot, "fork").run()).get("result") == [7, 1, 0]
     assert await attempt(slot, "speak", {"text": "a"}).run() == first

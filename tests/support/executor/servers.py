@@ -79,11 +79,15 @@ class Collected:
 
     def __init__(self) -> None:
         self.data = b""
+        self.skipped = 0
         self.received = asyncio.Event()
 
     def write(self, data: bytes) -> None:
         self.data += data
         self.received.set()
+
+    def skip(self, size: int) -> None:
+        self.skipped += size
 
 
 async def run(http: HttpExecutor, assignment: Assignment, output: OutputSink | None = None) -> Outcome:
