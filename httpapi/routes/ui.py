@@ -51,7 +51,13 @@ PAGE_PATHS = (
     "/ui/dead",
 )
 """The paths in ui/routes.js. All serve the same page, so that links and reloads work."""
-CONTENT_TYPES = {"css": "text/css", "html": "text/html", "js": "text/javascript", "svg": "image/svg+xml"}
+CONTENT_TYPES = {
+    "css": "text/css",
+    "html": "text/html",
+    "js": "text/javascript",
+    "mjs": "text/javascript",
+    "svg": "image/svg+xml",
+}
 ACCEPTS_GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(\.0*)?\s*(,|$))", re.IGNORECASE)
 
 docs_route = Routes(tag="docs")

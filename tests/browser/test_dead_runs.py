@@ -12,9 +12,10 @@ from tests.support.browser.guarded import Guarded, guarded_dashboard
 
 PARSE = """
 const [pieces, done] = arguments;
-import("/ui/assets/logs/terminal.js").then(({ Terminal }) => {
+import("/ui/assets/logs/terminal.js").then(async ({ Terminal }) => {
   const terminal = new Terminal();
   pieces.forEach((piece) => terminal.write(piece));
+  await terminal.parsed();
   const [{ text, styles }] = terminal.take();
   done([text, styles]);
 });

@@ -11,10 +11,11 @@ import { toast } from "./dialogs.js";
 const TONES = { ok: "calm", info: "calm", warning: "warn", error: "bad" };
 const LOG_LINES = 8;
 const LOG_LINE_LENGTH_MAX = 500;
+const LOG_BYTES_MAX = 65536;
 const TIME = /\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z/;
 const RUN_ID = /\b[0-9a-f]{12}-[0-9A-Z]{26}(?:-[\w-]+)?/;
 const MARKUP = new RegExp(`(\`[^\`]+\`|${TIME.source}|${RUN_ID.source})`);
-let lastTail = { key: null, blocks: null };
+let lastTail = { key: null, block: null };
 
 /** Read the explanation of a job's state. `query` may have `at` (RFC 3339) or `run_id` instead. */
 export async function readExplanation(jobId, query, signal) {
@@ -93,29 +94,24 @@ export function commandOf(command, action) {
 /** Create a box that shows the last lines of a log. The latest one is kept, because explanations are redrawn often. */
 function logTail(runId, attempt) {
   const key = `${runId} ${attempt}`;
-  if (lastTail.key !== key) lastTail = { key, blocks: readTail(runId, attempt) };
+  if (lastTail.key !== key) lastTail = { key, block: readTail(runId, attempt) };
   const box = element("pre", { class: "log-tail", hidden: true });
-  lastTail.blocks.then((blocks) => {
-    box.append(...blocks.map((block) => painted(block)));
+  lastTail.block.then((block) => {
+    box.append(painted(block));
     box.hidden = box.textContent.trim() === "";
   });
   return box;
 }
 
 async function readTail(runId, attempt) {
-  const terminal = new Terminal();
   try {
-    const text = await (await request("GET", runPath(runId, "/log"), { query: { attempt } })).text();
-    const lines = text.trimEnd().split("\n").slice(-LOG_LINES);
-    terminal.write(lines.map(lastPart).join("\n"));
+    const response = await request("GET", runPath(runId, "/log"), { query: { attempt, max_bytes: LOG_BYTES_MAX } });
+    const terminal = new Terminal();
+    terminal.write((await response.text()).trimEnd());
+    await terminal.parsed();
+    return terminal.tail(LOG_LINES, LOG_LINE_LENGTH_MAX);
   } catch (problem) {
     lastTail.key = null;
-    terminal.note(`The log is unavailable. ${problem.message}`);
+    return { text: `The log is unavailable. ${problem.message}`, styles: [[0, "log-note"]] };
   }
-  return terminal.take();
-}
-
-/** Shorten a line. Of a progress bar, which redraws its line after each carriage return, keep the last state. */
-function lastPart(line) {
-  return line.trimEnd().split("\r").pop().slice(0, LOG_LINE_LENGTH_MAX);
 }

@@ -5,17 +5,19 @@
 
 import { element } from "../lib/dom.js";
 
-const CHARACTERS_MAX = 2000000; // Twice what a node stores. Only a live log gets there.
+const CHARACTERS_MAX = 30000000; // More than a node can store.
+const LINES_MAX = 500000; // A browser limits the height of an element.
 const MARKS_MAX = 1000; // Per block. More would take long to draw.
 const AUTOSCROLL_PX = 24;
 
 export class LogBox {
   root = element("pre", { class: "log", tabindex: "0", role: "log", "aria-live": "off", "aria-label": "Log" });
-  isCut = false;
+  droppedLines = 0; // From the start, to stay within the limits.
   #blocks = new Map(); // By element, in order.
   #visible = new Set();
   #last = null;
   #characters = 0;
+  #lines = 0;
   #pattern = null;
   #current = null; // {node, index} of the selected match
   #observer = new IntersectionObserver((entries) => this.#onScroll(entries), { root: this.root, rootMargin: "200px" });
@@ -34,18 +36,19 @@ export class LogBox {
         this.#observer.observe(this.#last);
       }
       this.#characters += block.text.length - (this.#blocks.get(this.#last)?.text.length ?? 0);
-      this.#blocks.set(this.#last, { ...block, matches: this.#matchesIn(block).length });
+      this.#lines += block.lines - (this.#blocks.get(this.#last)?.lines ?? 0);
+      this.#blocks.set(this.#last, { ...block, matches: this.#countIn(block) });
       this.#last.style.setProperty("--lines", block.lines);
       this.#paint(this.#last);
     });
-    while (this.#characters > CHARACTERS_MAX) this.#dropFirst();
+    while (this.#characters > CHARACTERS_MAX || this.#lines > LINES_MAX) this.#dropFirst();
     if (isAtEnd && this.#current === null) root.scrollTop = root.scrollHeight;
   }
 
   /** Mark the matches of a text, ignoring case, and select the first. */
   search(text) {
     this.#pattern = text ? new RegExp(text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"), "gi") : null;
-    for (const block of this.#blocks.values()) block.matches = this.#matchesIn(block).length;
+    for (const block of this.#blocks.values()) block.matches = this.#countIn(block);
     this.#select(0);
     this.#visible.forEach((node) => this.#paint(node));
   }
@@ -80,13 +83,15 @@ export class LogBox {
 
   #dropFirst() {
     const node = this.root.firstChild;
-    this.#characters -= this.#blocks.get(node).text.length;
+    const { text, lines } = this.#blocks.get(node);
+    this.#characters -= text.length;
+    this.#lines -= lines;
+    this.droppedLines += lines;
     this.#blocks.delete(node);
     this.#visible.delete(node);
     this.#observer.unobserve(node);
     if (this.#current?.node === node) this.#current = null;
     node.remove();
-    this.isCut = true;
   }
 
   #onScroll(entries) {
@@ -95,6 +100,12 @@ export class LogBox {
       this.#visible[isIntersecting ? "add" : "delete"](target);
       this.#paint(target);
     }
+  }
+
+  #countIn(block) {
+    let total = 0;
+    while (this.#pattern?.test(block.text)) total += 1;
+    return total;
   }
 
   #matchesIn(block) {

@@ -7,9 +7,13 @@ import { follow } from "../lib/stream.js";
 import { withAction } from "../components/dialogs.js";
 import { FINAL } from "../components/states.js";
 import { LogBox } from "./log_box.js";
+import { Omissions } from "./omissions.js";
 import { Terminal } from "./terminal.js";
 
 const DRAW_EVERY_MS = 100;
+const WAITING_CHARACTERS_MAX = 30000000; // More than a node can store. Only live output can outrun the terminal this far.
+const UNCUT_BYTES = 512 * 1024; // A node stores all of a log whose last piece starts before this offset.
+const CUT_HEADER = "Horae-Log-Cut-Bytes";
 const WRAP_KEY = "horae-log-wrap";
 const LABELS = {
   connecting: "Connecting…",
@@ -17,6 +21,7 @@ const LABELS = {
   lost: "Reconnecting…",
   paused: "Paused while the tab is hidden",
   ended: "Complete",
+  cut: "Ended, with output cut",
   missing: "Output is missing",
 };
 
@@ -27,14 +32,14 @@ export class LogView {
   #onEnd;
   #onShow;
   #run = null;
-  #shown = null; // {attempt, box, controller, hasEnded}
+  #shown = null; // {attempt, box, controller, hasEnded, omitted}
   #attempts = element("select", { "aria-label": "Attempt", on: { change: () => this.choose(this.#attempts.value) } });
   #search = element("input", { type: "search", "aria-label": "Search the log", placeholder: "Search the log", autocomplete: "off" });
   #matches = element("span", { class: "soft", role: "status" });
   #steps = [this.#stepButton("Previous match", "↑", -1), this.#stepButton("Next match", "↓", 1)];
   #wrap = element("input", { type: "checkbox", checked: localStorage.getItem(WRAP_KEY) !== "off" });
   #indicator = element("span", { class: "live", role: "status" });
-  #cut = element("p", { class: "soft", hidden: true }, "Earlier output is not shown. The download has the start and the end.");
+  #cut = element("p", { class: "notice log-cut", role: "status", hidden: true });
   #place = element("div", { class: "place" });
 
   constructor(page, onEnd, onShow) {
@@ -102,28 +107,37 @@ export class LogView {
     change?.(this.#shown.box);
     const { number, total } = this.#shown.box.matches();
     const text = number ? `${number} of ${total}` : count(total, "match", "matches");
-    this.#matches.textContent = this.#search.value ? text : "";
+    const caveat = this.#shown.omitted.searchCaveat();
+    this.#matches.textContent = this.#search.value ? text + caveat : "";
     for (const button of this.#steps) button.disabled = total === 0;
   }
 
   #follow(attempt) {
     this.#shown?.controller.abort();
     const controller = new AbortController();
-    const [{ signal }, terminal, box] = [controller, new Terminal(), new LogBox(controller.signal)];
-    const shown = (this.#shown = { attempt, box, controller, hasEnded: false });
-    let [timer, lastNote, hasOutput] = [null, null, false];
+    const { signal } = controller;
+    const box = new LogBox(signal);
+    const omitted = new Omissions();
+    const shown = (this.#shown = { attempt, box, controller, hasEnded: false, omitted });
+    let [timer, lastNote, lastOffset] = [null, null, null];
     const draw = () => {
       clearTimeout(timer);
       timer = null;
       if (signal.aborted) return;
       box.add(terminal.take());
-      this.#cut.hidden = !box.isCut;
+      omitted.droppedLines = box.droppedLines;
+      const label = omitted.label();
+      if (label !== this.#cut.textContent) this.#cut.textContent = label;
+      this.#cut.hidden = label === "";
       this.#find();
     };
+    const terminal = new Terminal(() => {
+      timer ??= setTimeout(draw, DRAW_EVERY_MS);
+    });
+    signal.addEventListener("abort", () => terminal.close());
     const note = (text) => {
       if (text !== lastNote) terminal.note(text);
       lastNote = text;
-      draw();
     };
     const state = (name) => {
       this.#indicator.dataset.state = name;
@@ -134,21 +148,31 @@ export class LogView {
       if (error?.status === 404) note(`No log is available. ${error.message}`);
       else if ([502, 503].includes(error?.status)) note(error.message);
     };
+    const onOutput = (data) => {
+      const text = data.text ?? decodeBase64(data.base64);
+      lastOffset = data.offset;
+      omitted.cutBytes += data.cut_bytes ?? 0;
+      if (data.cut_bytes) terminal.note(`${count(data.cut_bytes, "byte")} omitted`);
+      if (terminal.waitingCharacters < WAITING_CHARACTERS_MAX) terminal.write(text);
+      else omitted.skippedCharacters += text.length;
+    };
+    const onEnd = async (data) => {
+      omitted.isMissing = Boolean(data.incomplete_attempts);
+      if (lastOffset === null && !omitted.isMissing) terminal.note("No output.");
+      // Live output reaches the page even where the node does not store it.
+      if (omitted.cutBytes === 0 && lastOffset > UNCUT_BYTES) omitted.unstoredBytes = await this.#storedCut(attempt, signal);
+      await terminal.parsed();
+      if (signal.aborted) return;
+      draw();
+      if (omitted.isMissing) state("missing");
+      else state(omitted.label() ? "cut" : "ended");
+      shown.hasEnded = true;
+      this.#onEnd();
+    };
     const onEvent = ({ name, data }) => {
-      if (name === "log") {
-        if (data.cut_bytes) terminal.note(`${count(data.cut_bytes, "byte")} omitted`);
-        terminal.write(data.text ?? decodeBase64(data.base64));
-        hasOutput = true;
-        timer ??= setTimeout(draw, DRAW_EVERY_MS);
-      } else if (name === "notice") {
-        note(data.detail);
-      } else if (name === "end") {
-        if (!hasOutput && !data.incomplete_attempts) terminal.note("No output.");
-        draw();
-        state(data.incomplete_attempts ? "missing" : "ended");
-        shown.hasEnded = true;
-        this.#onEnd();
-      }
+      if (name === "log") onOutput(data);
+      else if (name === "notice") note(data.detail);
+      else if (name === "end") onEnd(data);
       return name;
     };
     box.root.classList.toggle("wrapped", this.#wrap.checked);
@@ -158,11 +182,24 @@ export class LogView {
     follow(runPath(this.#run.run_id, "/log"), { query: { follow: "1", attempt }, signal, onState, onEvent });
   }
 
+  /** Return the number of bytes that the stored log lacks, or 0 if it cannot be read. */
+  async #storedCut(attempt, signal) {
+    try {
+      const response = await request("GET", runPath(this.#run.run_id, "/log"), { query: { attempt }, signal });
+      await response.body.cancel();
+      return Number(response.headers.get(CUT_HEADER));
+    } catch {
+      return 0; // The page has all the output, and a download reports its own failure.
+    }
+  }
+
   /** Download the raw log with fetch, because a plain link would not send the token. */
   async #download() {
     const [{ run_id: runId }, { attempt }, { signal }] = [this.#run, this.#shown, this.#page];
     const response = await request("GET", runPath(runId, "/log"), { query: { attempt }, signal });
-    const url = URL.createObjectURL(await response.blob());
+    const cutBytes = Number(response.headers.get(CUT_HEADER));
+    const label = cutBytes ? `[horae: this log is cut: ${count(cutBytes, "byte")} omitted from the middle]\n` : "";
+    const url = URL.createObjectURL(new Blob([label, await response.blob()], { type: "text/plain" }));
     signal.addEventListener("abort", () => URL.revokeObjectURL(url));
     element("a", { href: url, download: `${runId}-attempt-${attempt}.log` }).click();
   }

@@ -1,103 +1,125 @@
 // Convert terminal output to blocks of plain text with style ranges. The output is untrusted.
 
-import { createAnsiSequenceParser, createColorPalette } from "../vendor/ansi-sequence-parser/index.js";
+import { styleOf } from "./cell_style.js";
+import { CANCEL, confined, createEmulator } from "./emulator.js";
 
-const BLOCK_CHARACTERS = 4000;
-const BLOCK_LINES = 200;
+const BLOCK_CHARACTERS = 8000;
+const BLOCK_LINES = 400;
 const LINE_CHARACTERS_MAX = 8000;
 const LINE_STYLES_MAX = 500;
-const SEQUENCE_CHARACTERS_MAX = 4096;
-const SGR_CHARACTERS_MAX = 64;
-
-// The library knows only colour sequences (SGR), so everything else is removed here (ECMA-48).
-const CONTROL = new RegExp(
-  [
-    String.raw`\x1b\[([0-9;:]*)m`,
-    String.raw`\x1b\[[0-?]*[ -/]*[@-~]`,
-    String.raw`\x1b[\]PX^_][^\x07\x1b\n]*(?:\x07|\x1b\\)?`, // Strings, such as links and window titles.
-    String.raw`\x1b[ -/]*[0-~]`,
-    String.raw`[\x00-\x08\x0a-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]`, // The last ones reorder text.
-  ].join("|"),
-  "g",
-);
-const UNFINISHED = /\x1b(?:\[[0-?]*[ -/]*|[\]PX^_][^\x07\x1b\n]*\x1b?|[ -/]*)$/;
-const HUES = ["red", "yellow", "green", "cyan", "blue", "magenta"];
-const PALETTE = createColorPalette();
+const SLICE_CHARACTERS = 4096; // The emulator lets the page respond only between two writes.
 
 /** Lines of output, collected in blocks. A block is {text, styles, lines}, where `styles` lists [offset, class names] at each
- * change of style. Its text ends with a line break. Only the last block grows. */
+ * change of style. Its text ends with a line break. Only the last block changes.
+ *
+ * Output is parsed in the background. `onChange` is called whenever `take` has something new. */
 export class Terminal {
-  #parser = createAnsiSequenceParser();
-  #unfinished = "";
-  #style = "";
-  #line = { text: "", styles: [] };
-  #hasReturned = false;
+  waitingCharacters = 0;
+  #emulator = createEmulator();
+  #cell = this.#emulator.buffer.normal.getNullCell();
+  #buffer = this.#emulator.buffer.normal;
+  #line = null; // The last line that has left the screen. The screen's first row may continue it.
   #block = newBlock();
   #full = [];
+  #isClosed = false;
+
+  constructor(onChange = () => {}) {
+    this.#emulator.onWriteParsed(onChange);
+    this.#emulator.onScroll(() => this.#buffer.baseY > 0 && this.#keepRow());
+  }
 
   /** Add the next piece of output. It may end within an escape sequence. */
   write(piece) {
-    let text = this.#unfinished + piece;
-    this.#unfinished = UNFINISHED.exec(text.slice(-SEQUENCE_CHARACTERS_MAX))?.[0] ?? "";
-    text = text.slice(0, text.length - this.#unfinished.length);
-    let position = 0;
-    for (const { 0: control, 1: parameters, index } of text.matchAll(CONTROL)) {
-      this.#print(text.slice(position, index));
-      position = index + control.length;
-      if (control === "\n") this.#endLine();
-      else if (control === "\r") this.#hasReturned = true;
-      else if (parameters?.length <= SGR_CHARACTERS_MAX) this.#setStyle(parameters);
+    this.waitingCharacters += piece.length;
+    for (let start = 0; start < piece.length; start += SLICE_CHARACTERS) {
+      const slice = piece.slice(start, start + SLICE_CHARACTERS);
+      this.#emulator.write(confined(slice), () => {
+        this.waitingCharacters -= slice.length;
+      });
     }
-    this.#print(text.slice(position));
   }
 
   /** Add a line that is not output. What follows does not continue what came before. */
   note(text) {
-    if (this.#line.text) this.#endLine();
-    this.#unfinished = "";
-    this.#setStyle("0");
-    this.#line = { text, styles: [[0, "log-note"]] };
-    this.#endLine();
+    this.#emulator.write(CANCEL, () => {
+      for (const line of this.#openLines()) this.#keep(line);
+      this.#keep({ text, styles: [[0, "log-note"]] });
+      this.#line = null;
+      this.#emulator.reset();
+    });
   }
 
-  /** Return the blocks that were completed since the last call, and last the one that is still growing. */
+  /** Wait until all that was added has been parsed. */
+  parsed() {
+    return new Promise((resolve) => this.#emulator.write("", resolve));
+  }
+
+  /** Return the blocks that were completed since the last call, and last the one that can still change. */
   take() {
     const last = { ...this.#block, styles: [...this.#block.styles] };
-    if (this.#line.text) append(last, this.#line);
+    for (const line of this.#openLines()) append(last, line);
     return [...this.#full.splice(0), last];
   }
 
-  #print(text) {
-    if (text === "") return;
-    if (this.#hasReturned) this.#line = { text: "", styles: [] }; // A progress bar redraws its line.
-    this.#hasReturned = false;
-    for (let start = 0; start < text.length; ) {
-      if (this.#line.text.length >= LINE_CHARACTERS_MAX) this.#endLine();
-      const line = this.#line;
-      const part = text.slice(start, start + LINE_CHARACTERS_MAX - line.text.length);
-      const isNewStyle = line.styles.at(-1)?.[1] !== this.#style && line.styles.length < LINE_STYLES_MAX;
-      if (isNewStyle) line.styles.push([line.text.length, this.#style]);
-      line.text += part;
-      start += part.length;
+  /** Return a block with the last lines that are still on the screen, each shortened to `lengthMax`. */
+  tail(lines, lengthMax) {
+    const block = newBlock();
+    const open = this.#openLines();
+    const end = open.findLastIndex(({ text }) => text.trim() !== "") + 1;
+    for (const { text, styles } of open.slice(0, end).slice(-lines)) {
+      append(block, { text: text.slice(0, lengthMax), styles: styles.filter(([offset]) => offset < lengthMax) });
     }
+    return block;
   }
 
-  #endLine() {
+  /** Stop collecting lines, so that output that is still waiting costs little. */
+  close() {
+    this.#isClosed = true;
+  }
+
+  #keepRow() {
+    if (this.#isClosed) return;
+    const line = this.#withRow(this.#line, 0);
+    if (this.#line !== null && line !== this.#line) this.#keep(this.#line);
+    this.#line = line;
+  }
+
+  #keep(line) {
     if (this.#block.text.length >= BLOCK_CHARACTERS || this.#block.lines >= BLOCK_LINES) {
       this.#full.push(this.#block);
       this.#block = newBlock();
     }
-    append(this.#block, this.#line);
-    this.#line = { text: "", styles: [] };
-    this.#hasReturned = false;
+    append(this.#block, line);
   }
 
-  #setStyle(parameters) {
-    // The library ignores an empty parameter, which means 0, and does not know the form with colons.
-    const codes = parameters.split(";").map((code) => code.replace("::", ":").replaceAll(":", ";") || "0");
-    const [{ foreground, background, decorations }] = this.#parser.parse(`\x1b[${codes.join(";")}m `);
-    const names = [...decorations, foreground && hueOf(foreground), background && `on-${hueOf(background)}`];
-    this.#style = names.filter(Boolean).map((name) => `ansi-${name}`).join(" ");
+  /** Return the lines that are in no block yet, without the unused rows at the bottom of the screen. */
+  #openLines() {
+    const { baseY, cursorY, length } = this.#buffer;
+    let end = length;
+    while (end > baseY + cursorY && this.#buffer.getLine(end - 1).translateToString(true) === "") end -= 1;
+    const lines = this.#line === null ? [] : [structuredClone(this.#line)];
+    for (let index = baseY; index < end; index += 1) {
+      const line = this.#withRow(lines.at(-1), index);
+      if (line !== lines.at(-1)) lines.push(line);
+    }
+    return lines;
+  }
+
+  /** Add a row of the emulator to `previous` if it continues that line, or else to a new line. Return that line. */
+  #withRow(previous, index) {
+    const row = this.#buffer.getLine(index);
+    const continues = row.isWrapped && previous?.text.length < LINE_CHARACTERS_MAX;
+    const line = continues ? previous : { text: "", styles: [] };
+    const text = row.translateToString(true);
+    for (let [column, offset] = [0, 0]; offset < text.length && line.styles.length < LINE_STYLES_MAX; ) {
+      const cell = row.getCell(column, this.#cell);
+      const style = styleOf(cell);
+      if (style !== line.styles.at(-1)?.[1]) line.styles.push([line.text.length + offset, style]);
+      offset += cell.getChars().length || 1;
+      column += cell.getWidth() || 1;
+    }
+    line.text += text;
+    return line;
   }
 }
 
@@ -111,13 +133,4 @@ function append(block, line) {
   }
   block.text += `${line.text}\n`;
   block.lines += 1;
-}
-
-/** Return the nearest of the few colours that both themes can show with enough contrast. */
-function hueOf(colour) {
-  const [red, green, blue] = (PALETTE.value(colour) ?? "#000000").match(/\w\w/g).map((digits) => parseInt(digits, 16));
-  const [low, high] = [Math.min(red, green, blue), Math.max(red, green, blue)];
-  if (high - low < 40) return high > 60 && high < 190 ? "grey" : "plain";
-  const angle = Math.atan2(Math.sqrt(3) * (green - blue), 2 * red - green - blue);
-  return HUES.at(Math.round(angle / (Math.PI / 3)));
 }
