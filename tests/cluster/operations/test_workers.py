@@ -186,3 +186,17 @@ async def test_local_workers_run_callbacks_and_stop_with_their_member(
         await cluster.stop("n1")
         log = cluster.log_tail("n1", 100)
         assert "draining the worker" in log and "Traceback" not in log and "failed to end the session" not in log
+
+
+async def test_a_long_log_of_a_worker_is_kept_up_to_its_setting(tmp_path: Path) -> None:
+    setting = ("--attempt-log-mib", "20")
+    async with LocalCluster(tmp_path, size=1, flags=setting) as cluster, Api(cluster.urls) as api:
+        (token_file := tmp_path / "token").write_text((await create_token(api))["token"])
+        cluster.start_worker("w1", token_file, flags=("--allow-commands", *setting))
+        await cluster.wait_ready("w1")
+        target = {"type": "command", "argv": ["sh", "-c", "yes | head -c 18000000"]}
+        job = await create(api, "long", target=target, **ON_WORKER)
+        await api.call("POST", f"/v1/jobs/{job['job_id']}:run")
+        [run] = await final_runs_of(api, job["job_id"])
+        status, text = await api.text(f"/v1/runs/{run['run_id']}/log", node="n1")
+    assert (status, len(text)) == (200, 18_000_000)

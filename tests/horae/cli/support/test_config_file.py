@@ -53,6 +53,7 @@ requests_per_s = 20
 raft_log_mib = 2
 timeout_scale = 2
 log_mib = 3
+attempt_log_mib = 2
 audit_log = "-"
 sso_config = "/sso.toml"
 log_store = "s3://logs/prod"
