@@ -61,6 +61,11 @@ class Token:
     roles: Json = field(default_factory=dict)
     """From single sign-on, the role in each team or in `*`. It replaces `role` and `team`."""
 
+    @property
+    def actor(self) -> str:
+        """The name in the audit log and in a job's history."""
+        return f"token:{self.team or '*'}/{self.name}" if self.token_id else self.name
+
 
 class Exchange(NamedTuple):
     """A request and its response."""

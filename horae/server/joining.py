@@ -15,12 +15,13 @@ from httpapi.framework.forwarding import Peers
 from node.base.access_keys import CLUSTER_TOKEN_S, SECRET_BYTES, cluster_token
 from node.base.clock import Clock
 from node.base.keyring import KeyStore
-from node.interface.access import CALLER, CLUSTER_KEY, Caller
+from node.interface.access import CALLER, Caller
 from node.interface.errors import Conflict
 from node.interface.joining import NodeFiles
 from node.service.cluster.service import Cluster
 from raftlog.base.files import write_private
 from raftlog.base.interface import Log
+from statemachine.model.records import CLUSTER_KEY
 
 REQUEST_NAME = "joining"
 """The file in a data directory that makes its node ask for membership. It is deleted once the node is a member, so a

@@ -22,6 +22,8 @@ from node.policy.resources import days_of
 from node.service.backfills import BackfillPlan, BackfillView
 from node.service.cluster.pause import ResumePreview
 from node.service.teams import TeamView
+from statemachine.access.audit_actions import action_in, verb_in
+from statemachine.access.audit_actor import actor_of
 from statemachine.dead.causes import cause_of
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import (
@@ -350,5 +352,14 @@ def caller(record: Caller) -> Json:
 
 
 def audit_entry(record: AuditEntry, removed_after: int = 0) -> Json:
-    renamed = {"caller": record.caller_id, "caller_name": record.caller, "outcome": record.code}
-    return _fill(responses.AuditResponse, record, **renamed, removed_after=removed_after)
+    return _fill(
+        responses.AuditResponse,
+        record,
+        caller=record.caller_id,
+        caller_name=record.caller,
+        actor=actor_of(record.caller_id, record.caller, record.caller_team),
+        action=action_in(record),
+        verb=verb_in(record),
+        outcome=record.code,
+        removed_after=removed_after,
+    )

@@ -219,7 +219,7 @@ class JobResponse(JobSpec, frozen=True, kw_only=True):
     paused_until: Annotated[Instant | None, doc("Time at which the pause ends by itself, or null.")]
     pause_reason: Annotated[str | None, doc("Reason given for the pause.")]
     paused_by: Annotated[
-        str | None, doc("Name of the token that paused the job. Null if `pause_on_failure` did, or if it is unknown.")
+        str | None, doc("Who paused the job, as in the audit log. Null if `pause_on_failure` did, or if it is unknown.")
     ]
     quarantined_at: Annotated[Instant | None, doc("Time of the quarantine, or null if the job is not quarantined.")]
     quarantine_reason: Annotated[
@@ -681,15 +681,29 @@ class AuditResponse(ResponseBody, frozen=True, kw_only=True):
     number: Annotated[int, doc("Sequence number.")]
     at: Annotated[Instant, doc("Time of the request.")]
     caller: Annotated[str, doc("Token ID, `anonymous` if no token is required, or `cluster-key`.")]
-    caller_name: Annotated[str, doc("The token's name at the time.")]
+    caller_name: Annotated[str, doc("The token's name at the time. It is not unique, so show `actor` instead.")]
+    actor: Annotated[
+        str,
+        doc(
+            "Who made the request: `token:TEAM/NAME` (`*` for all teams, `?` if unknown), `sso:NAME`, `jwt:NAME`, "
+            "`anonymous` or `cluster-key`."
+        ),
+    ]
     address: Annotated[str, doc("Address of the client, or of the node that forwarded the request.")]
-    verb: Annotated[str, doc("Requested operation.")]
+    action: Annotated[str, doc("Requested action, such as `rollback_job`, `reset_team` or `pause_group`.")]
+    verb: Annotated[str, doc("Kind of write behind the action, such as `put_job`, `delete_team` or `put_group`.")]
     about: Annotated[str, doc("ID or name of the object.")]
     name: Annotated[str | None, doc("Display name of the object, if it differs from `about`.")]
     team: Annotated[str | None, doc("Team that owns the object, if any.")]
     version_before: Annotated[int | None, doc("Previous version, or null if the object was new or is unversioned.")]
     version_after: Annotated[int | None, doc("New version, or null if the object was deleted or is unversioned.")]
-    outcome: Annotated[str, doc("`ok`, `existing` for a repeated request, or the error code.")]
+    outcome: Annotated[
+        str,
+        doc(
+            "`ok`, `existing` for a repeated request, or the error code. "
+            "An action such as a backup first has an entry with `started`."
+        ),
+    ]
     removed_after: Annotated[
         int, doc("Number of entries like this one, by the same caller later that day, that were removed as overflow.")
     ]

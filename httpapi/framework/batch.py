@@ -8,7 +8,7 @@ Reading never waits for the client to consume results, because many clients send
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Coroutine
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Coroutine, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -21,8 +21,10 @@ from httpapi.formats.problem import Interrupted, TooSlow, Unexpected, problem, u
 from httpapi.framework.job_requests import job_request
 from httpapi.framework.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S, check_idempotency_key, decode_json
 from httpapi.framework.time_slices import SLICE_S, TimeSlices
+from node.interface.audit_trail import trail
 from node.interface.errors import HoraeError, Invalid, Overloaded, TooLarge, damage_error
 from node.interface.jobs import JobCreated, JobName, JobPut, NewJob
+from node.service.audit import CONFLICTS, Subject
 from node.service.scheduler import Scheduler
 from statemachine.protocol.commands import CREATED_JOBS_MAX
 
@@ -224,7 +226,7 @@ class Batch:
                 self._group.is_due.set()
 
     async def _create(self, lines: dict[int, Line]) -> list[Json]:
-        write: Any = self._scheduler.jobs.put_many if self._replaces else self._scheduler.jobs.create_many
+        write: Any = self._put_many if self._replaces else self._scheduler.jobs.create_many
         waiting = {number: line for number, line in lines.items() if not isinstance(line, HoraeError)}
         outcomes: dict[int, JobCreated | HoraeError] = {
             number: line for number, line in lines.items() if isinstance(line, HoraeError)
@@ -240,6 +242,15 @@ class Batch:
                 outcomes |= dict.fromkeys(waiting, _unexpected(min(waiting), error))
             waiting = {number: job for number, job in waiting.items() if isinstance(outcomes[number], Overloaded)}
         return [_result(number, outcomes[number]) | _warnings(line, outcomes[number]) for number, line in lines.items()]
+
+    async def _put_many(self, puts: Sequence[JobPut]) -> Sequence[JobCreated | HoraeError]:
+        """Put the jobs, and record the conflicts that the state machine has not."""
+        with trail() as recorded:
+            outcomes = await self._scheduler.jobs.put_many(puts)
+        pairs = zip(puts, outcomes, strict=True)
+        refusals = [(Subject(job=put.job), outcome) for put, outcome in pairs if isinstance(outcome, CONFLICTS)]
+        await self._scheduler.audit.record_refusals("update_job", refusals, recorded=recorded)
+        return outcomes
 
 
 def _unexpected(number: int, error: Exception) -> HoraeError:

@@ -28,7 +28,7 @@ from aiohttp import web
 
 from httpapi.formats.decode import build
 from httpapi.formats.operations import Operation, Parameter, Response
-from httpapi.framework import job_requests
+from httpapi.framework import job_requests, refusals
 from httpapi.framework.parsing import path_id, path_name, read_json
 from httpapi.framework.query import Query
 from httpapi.framework.respond import READ_HEADERS
@@ -58,10 +58,19 @@ class Routes(list[web.RouteDef]):
         """The declaration of each registered function."""
 
     def __call__[Handler: Callable[..., Awaitable[web.StreamResponse]]](
-        self, method: str, path: str, *, role: RouteRole, scope: Scope, ignore_query: bool = False, **operation: Any
+        self,
+        method: str,
+        path: str,
+        *,
+        role: RouteRole,
+        scope: Scope,
+        audit: refusals.Action | None = None,
+        ignore_query: bool = False,
+        **operation: Any,
     ) -> Callable[[Handler], Handler]:
         """Register a handler. `role` and `scope` have no defaults, so that no route is open by omission.
 
+        A route whose service can report a conflict without a rejected command names its action in `audit`.
         Unknown query parameters are rejected unless `ignore_query` is set. Other keywords are fields of `Operation`;
         a route without `responses` is left out of the OpenAPI document.
         """
@@ -69,7 +78,9 @@ class Routes(list[web.RouteDef]):
             raise TypeError(f"{method} {path} needs a valid role and scope")
 
         def register(handler: Handler) -> Handler:
-            endpoint = Endpoint(handler, method, path, role, scope, ignore_query, {"tag": self._tag, **operation})
+            endpoint = Endpoint(
+                handler, method, path, role, scope, audit, ignore_query, {"tag": self._tag, **operation}
+            )
             self.append(web.route(method, endpoint.pattern, endpoint.as_handler()))
             self.endpoints[handler] = endpoint
             return handler
@@ -94,11 +105,12 @@ class Endpoint:
         path: str,
         role: RouteRole,
         scope: Scope,
+        audit: refusals.Action | None,
         ignore_query: bool,
         operation: dict[str, Any],
     ) -> None:
         hints = get_type_hints(handler, include_extras=True)
-        self.role, self.scope = role, scope
+        self.role, self.scope, self.audit = role, scope, audit
         self._handler, self._method, self._hints = handler, method, hints
         self._variables = [name for name in _VARIABLE.findall(path) if name in hints]
         # A colon starts a custom method, as in /v1/jobs/{job_id}:pause.
@@ -128,7 +140,10 @@ class Endpoint:
             arguments = await self._arguments(request)
             if caller_team() is not None:
                 await self.scope(request.app[SCHEDULER], arguments)
-            return await self._handler(**arguments)
+            if self.audit is None:
+                return await self._handler(**arguments)
+            async with refusals.audited(request.app[SCHEDULER], self.audit, arguments):
+                return await self._handler(**arguments)
 
         handle.__name__ = self._handler.__name__  # part of the OpenAPI operationId
         vars(handle).update(endpoint=self, operation=self._operation if self._operation.responses else None)

@@ -17,10 +17,10 @@ from httpapi.formats.problem import Forbidden
 from httpapi.framework.proxy import client_address
 from httpapi.framework.routing import TOKEN_ONLY_ROLES, RouteRole, endpoint_of
 from httpapi.sso.sign_on import SIGN_ON, session_token
-from node.interface.access import CALLER, CLUSTER_KEY, Caller
+from node.interface.access import CALLER, Caller
 from node.interface.errors import HoraeError, Unauthorized, Unavailable
 from node.service.scheduler import Scheduler
-from statemachine.model.records import ALL_TEAMS, ANONYMOUS, TokenRole
+from statemachine.model.records import ALL_TEAMS, ANONYMOUS, CLUSTER_KEY, TokenRole
 
 SCHEME = "bearer"
 OPEN_DEFAULT = ("healthz", "readyz")

@@ -40,9 +40,9 @@ audit_route = Routes(tag="audit")
 OWNER = parameters.text(
     "owner", "Filter by the owner's current or former name, or by the key that ends their token IDs."
 )
-CALLER_ID = parameters.text("caller", "Filter by the caller's name or ID.")
+CALLER_ID = parameters.text("caller", "Filter by the caller's `actor`, name or ID.")
 VERB = parameters.choice(
-    "verb", "Filter by action. `put_job` covers creating and updating a job.", Literal[AUDIT_VERBS]
+    "verb", "Filter by `action` or `verb`. `put_job` covers creating and updating a job.", Literal[AUDIT_VERBS]
 )
 ABOUT = parameters.text("about", "Filter by the ID or name of the affected resource.")
 FROM = parameters.instant("from", "Only entries at or after this time (RFC 3339 with an offset).")
@@ -67,6 +67,7 @@ async def list_tokens(
     "/v1/tokens",
     role="admin",
     scope=scopes.body_team,
+    audit="create_token",
     example={"name": "billing-ci", "role": "editor", "team": "billing"},
     responses={201: Response("The new token.", TokenCreatedResponse)},
     errors=(409,),
@@ -114,6 +115,7 @@ class RevokeOwnerBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     "/v1/tokens:revoke",
     role="admin",
     scope=scopes.all_teams,
+    audit="revoke_owner",
     example={"owner": "alice@example.com"},
     responses={200: Response("The revoked tokens.", RevokedTokensResponse)},
     errors=(404, 409),
@@ -157,7 +159,7 @@ async def list_entries(
 ) -> web.Response:
     """List audit log entries.
 
-    Lists every requested change that the cluster applied or rejected, newest first. Entries do not include request
+    Lists the changes that the cluster applied or refused, newest first. Entries do not include request
     bodies. They are kept for 400 days, except for the overflow of bulk changes, which `removed_after` counts. A short
     or empty page can still have a `next_cursor`.
     """

@@ -142,6 +142,7 @@ async def end_polls(app: web.Application) -> None:
     "/v1/applications/{application}",
     role="editor",
     scope=scopes.in_handler,
+    audit="delete_application",
     responses={204: Response("The application was deleted.")},
     errors=(409,),
 )

@@ -20,9 +20,11 @@ from httpapi.framework.respond import json_response
 from httpapi.framework.routing import Routes
 from httpapi.middleware.authorization import acting_as
 from httpapi.routes import groups, jobs, schedules, teams
+from node.interface.audit_trail import trail
 from node.interface.errors import HoraeError, Invalid, OutcomeUnknown, PreconditionFailed, Unavailable
 from node.interface.jobs import JobCreated, JobName, JobPut, NewJob
 from node.policy.resources import CalendarRequest, GroupRequest, TeamRequest
+from node.service.audit import CONFLICTS, Subject
 from node.service.dry_run import DryRun
 from node.service.scheduler import Scheduler
 from node.service.state_changes import Delete, Pause, Resume, StateChange
@@ -100,7 +102,7 @@ async def make(api: Scheduler, body: ChangesBody) -> web.Response:
     results: list[Json] = []
     unavailable = None
     for group in _groups(body.changes):
-        outcomes = [unavailable] * len(group) if unavailable else await _make(api, group)
+        outcomes = [unavailable] * len(group) if unavailable else await _make_audited(api, group)
         if any(isinstance(outcome, Unavailable | OutcomeUnknown) for outcome in outcomes):
             unavailable = Unavailable()
         results += map(_result, outcomes)
@@ -143,6 +145,34 @@ def _groups(changes: Sequence[ChangeRequest]) -> Iterator[list[ChangeRequest]]:
         names |= own
     if group:
         yield group
+
+
+async def _make_audited(api: Scheduler, group: Sequence[ChangeRequest]) -> Sequence[Outcome]:
+    """Make the changes, and record the conflicts that the state machine has not."""
+    operation = group[0].operation
+    with trail() as recorded:
+        outcomes = await _make(api, group)
+    if operation in ("create_job", "validate_job") or (recorded and operation in SINGLE_OPERATIONS):
+        return outcomes
+    pairs = zip(group, outcomes, strict=True)
+    if conflicts := [(change, outcome) for change, outcome in pairs if isinstance(outcome, CONFLICTS)]:
+        with acting_as(ENDPOINTS[operation].role):
+            refusals = [(_subject(change), error) for change, error in conflicts]
+            action = "update_job" if operation == "patch_job" else operation
+            await api.audit.record_refusals(action, refusals, recorded=recorded)
+    return outcomes
+
+
+def _subject(change: ChangeRequest) -> Subject:
+    match change.operation:
+        case "put_team":
+            return Subject(about=change.name, team=change.name)
+        case "put_calendar":
+            return Subject(about=change.name)
+        case "put_group":
+            return Subject(about=change.name, team=scopes.one_team(change.body.get("team")))
+        case _:
+            return Subject(job=job_names(change.team, [change.name])[0])
 
 
 async def _make(api: Scheduler, group: Sequence[ChangeRequest]) -> Sequence[Outcome]:

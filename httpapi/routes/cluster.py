@@ -122,6 +122,7 @@ async def list_workers(api: Scheduler, prefix: Annotated[str | None, PREFIX], pa
     "/v1/cluster/alarms",
     role="admin",
     scope=scopes.all_teams,
+    audit="clear_alarm",
     responses={204: Response("The alarm was cleared.")},
     errors=(404, 409),
 )
@@ -139,6 +140,7 @@ async def clear_alarm(api: Scheduler, node: Annotated[str, NODE]) -> web.Respons
     "/v1/cluster:transfer",
     role="admin",
     scope=scopes.all_teams,
+    audit="transfer_leadership",
     body_optional=True,
     example={},
     responses={200: Response("The new leader.", LeaderResponse)},
@@ -193,6 +195,7 @@ async def drain(api: Scheduler, request: web.Request, body: DrainBody) -> web.Re
     "/v1/cluster:purge",
     role="admin",
     scope=scopes.all_teams,
+    audit="purge",
     example={"node": "n3"},
     responses={200: Response("The node holds no more runs.", PurgeResponse)},
     errors=(404, 409),
@@ -212,6 +215,7 @@ async def purge(api: Scheduler, body: PurgeBody) -> web.Response:
     "/v1/cluster/members",
     role="admin",
     scope=scopes.all_teams,
+    audit="add_member",
     example={"node": "n4", "raft": "10.0.0.4:7101"},
     responses=MEMBERS,
     errors=(409, 502),
@@ -228,7 +232,15 @@ async def add_member(api: Scheduler, request: web.Request, body: MemberBody) -> 
     return json_response({"members": await api.cluster.add_member(body.node, raft=body.raft)})
 
 
-@route("DELETE", "/v1/cluster/members", role="admin", scope=scopes.all_teams, responses=MEMBERS, errors=(404, 409, 502))
+@route(
+    "DELETE",
+    "/v1/cluster/members",
+    role="admin",
+    scope=scopes.all_teams,
+    audit="remove_member",
+    responses=MEMBERS,
+    errors=(404, 409, 502),
+)
 async def remove_member(api: Scheduler, request: web.Request, node: Annotated[str, NODE]) -> web.Response:
     """Remove a member.
 
@@ -250,7 +262,7 @@ async def invite(api: Scheduler, body: InviteRequest) -> web.Response:
     return json_response(await api.admissions.invite(body))
 
 
-@route("POST", JOIN_PATH, role="join", scope=scopes.all_teams)
+@route("POST", JOIN_PATH, role="join", scope=scopes.all_teams, audit="use_join_token")
 async def join(api: Scheduler, body: JoinRequest) -> web.Response:
     """Admit a machine. The protocol is internal (node/interface/joining.py)."""
     caller = CALLER.get()
@@ -399,6 +411,7 @@ async def resume_cluster(api: Scheduler, body: ClusterResumeBody) -> web.Respons
     "/v1/cluster:accept-time",
     role="admin",
     scope=scopes.all_teams,
+    audit="accept_clock",
     responses={200: Response("The cluster time has followed this jump.", ClockJumpResponse)},
     errors=(409,),
 )

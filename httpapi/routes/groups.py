@@ -46,6 +46,7 @@ async def show(api: Scheduler, group: str, team: Owner, consistency: ReadConsist
     "/v1/groups/{group}",
     role="editor",
     scope=scopes.in_handler,
+    audit="put_group",
     example={"max_concurrent": 10, "max_per_s": 50, "team": "billing"},
     responses=CHANGED,
     errors=(409,),
@@ -59,7 +60,15 @@ async def put(api: Scheduler, group: str, body: GroupRequest, version: IfMatch, 
     return _changed(await api.groups.put(group, body, expected_version=version, may_repeat=key is not None))
 
 
-@route("POST", "/v1/groups/{group}:pause", role="operator", scope=scopes.in_handler, responses=CHANGED, errors=(409,))
+@route(
+    "POST",
+    "/v1/groups/{group}:pause",
+    role="operator",
+    scope=scopes.in_handler,
+    audit="pause_group",
+    responses=CHANGED,
+    errors=(409,),
+)
 async def pause(api: Scheduler, group: str, team: Owner, version: IfMatch) -> web.Response:
     """Pause a concurrency group.
 
@@ -70,7 +79,15 @@ async def pause(api: Scheduler, group: str, team: Owner, version: IfMatch) -> we
     )
 
 
-@route("POST", "/v1/groups/{group}:resume", role="operator", scope=scopes.in_handler, responses=CHANGED, errors=(409,))
+@route(
+    "POST",
+    "/v1/groups/{group}:resume",
+    role="operator",
+    scope=scopes.in_handler,
+    audit="resume_group",
+    responses=CHANGED,
+    errors=(409,),
+)
 async def resume(api: Scheduler, group: str, team: Owner, version: IfMatch) -> web.Response:
     """Resume a concurrency group.
 
@@ -86,6 +103,7 @@ async def resume(api: Scheduler, group: str, team: Owner, version: IfMatch) -> w
     "/v1/groups/{group}",
     role="editor",
     scope=scopes.in_handler,
+    audit="delete_group",
     responses={204: Response("The group was deleted.")},
     errors=(409,),
 )

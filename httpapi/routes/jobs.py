@@ -461,11 +461,16 @@ async def delete_many(api: Scheduler, body: NamesBody) -> web.Response:
     return json_response({"results": [{"name": name.name, **_deletion(result)} for name, result in results]})
 
 
+def _put_action(arguments: scopes.Arguments) -> str:
+    return "create_job" if arguments["only_new"] or arguments["version"] == 0 else "update_job"
+
+
 @route(
     "PUT",
     "/v1/jobs/{job_id}",
     role="editor",
     scope=scopes.in_handler,
+    audit=_put_action,
     body=JobRequest,
     example=examples.JOB,
     responses=CHANGED | {201: Response("The new job.", JobChangedResponse, headers=("ETag",))},
@@ -510,6 +515,7 @@ async def replace(
     "/v1/jobs/{job_id}",
     role="editor",
     scope=scopes.in_handler,
+    audit="update_job",
     body=JobRequest,
     body_is_patch=True,
     example={"timeout_s": 900, "labels": {"env": "prod"}},
@@ -536,6 +542,7 @@ async def patch(
     "/v1/jobs/{job_id}:rollback",
     role="editor",
     scope=scopes.in_handler,
+    audit="rollback_job",
     body_optional=True,
     example={"to_version": 1},
     responses=CHANGED,
@@ -580,6 +587,7 @@ async def _edit(
     "/v1/jobs/{job_id}",
     role="editor",
     scope=scopes.job,
+    audit="delete_job",
     responses={200: Response("The job was deleted.", JobDeletedResponse)},
 )
 async def delete(api: Scheduler, job_id: JobRef, version: IfMatch) -> web.Response:
@@ -593,6 +601,7 @@ async def delete(api: Scheduler, job_id: JobRef, version: IfMatch) -> web.Respon
     "/v1/jobs/{job_id}:pause",
     role="operator",
     scope=scopes.job,
+    audit="pause_job",
     body_optional=True,
     example={"reason": "database migration"},
     responses=CHANGED,
@@ -615,6 +624,7 @@ async def pause(api: Scheduler, job_id: str, body: PauseBody, version: IfMatch, 
     "/v1/jobs/{job_id}:resume",
     role="operator",
     scope=scopes.job,
+    audit="resume_job",
     body_optional=True,
     example={"from": "now"},
     responses=CHANGED,

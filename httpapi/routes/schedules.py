@@ -231,6 +231,7 @@ async def show(api: Scheduler, calendar: str, consistency: ReadConsistency) -> w
     "/v1/calendars/{calendar}",
     role="editor",
     scope=scopes.all_teams,
+    audit="put_calendar",
     example={"days": ["2026-12-25", "2026-12-31/2027-01-01"]},
     responses={200: Response("The calendar.", CalendarResponse, headers=("ETag",))},
     errors=(409,),
@@ -253,6 +254,7 @@ async def put(
     "/v1/calendars/{calendar}",
     role="editor",
     scope=scopes.all_teams,
+    audit="delete_calendar",
     responses={204: Response("The calendar was deleted.")},
     errors=(409,),
 )

@@ -63,6 +63,7 @@ async def show(api: Scheduler, secret: str, team: Owner, consistency: ReadConsis
     "/v1/secrets/{secret}",
     role="editor",
     scope=scopes.in_handler,
+    audit="put_secret",
     example={"value": "correct horse battery staple", "team": "billing"},
     responses={200: Response("The secret's metadata.", SecretResponse, headers=("ETag",))},
     errors=(409,),
@@ -85,6 +86,7 @@ async def put(
     "/v1/secrets/{secret}",
     role="editor",
     scope=scopes.in_handler,
+    audit="delete_secret",
     responses={204: Response("The secret was deleted.")},
     errors=(409,),
 )

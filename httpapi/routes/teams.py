@@ -63,6 +63,7 @@ async def show(api: Scheduler, team: str, consistency: ReadConsistency) -> web.R
     "/v1/teams/{team}",
     role="admin",
     scope=scopes.all_teams,
+    audit="put_team",
     example={"max_concurrent": 20, "weight": 2},
     responses={200: Response("The team.", TeamResponse, headers=("ETag",))},
     errors=(409,),
@@ -81,6 +82,7 @@ async def put(api: Scheduler, team: str, body: TeamRequest, version: IfMatch, ke
     "/v1/teams/{team}",
     role="admin",
     scope=scopes.all_teams,
+    audit="reset_team",
     responses={204: Response("The settings were reset.")},
     errors=(409,),
 )

@@ -5,11 +5,10 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, get_args
 
+from statemachine.access.audit_actions import CommandAction
 from statemachine.model.records import ALL_TEAMS, ROLES, Role, TokenRole
 from statemachine.protocol.commands import AuditedCommand
 
-CLUSTER_KEY = "cluster-key"
-"""The ID of callers that authenticate with a token derived from the cluster secret."""
 PERSON_PREFIX, JWT_PREFIX = "sso:", "jwt:"
 """The start of the ID and name of a caller who signed in, and of one who sent a JWT."""
 
@@ -93,5 +92,6 @@ AuditAction = Literal[
 """Audited operations that are not state machine commands."""
 AUDIT_VERBS: tuple[str, ...] = (
     *(kind.__struct_config__.tag for kind in get_args(AuditedCommand)),
+    *get_args(CommandAction),
     *get_args(AuditAction),
 )

@@ -1,19 +1,40 @@
-"""The audit log service. Entries are written by core/proposer.py."""
+"""The audit log service. A command's entry is written with it (core/proposer.py)."""
 
+from collections.abc import Container, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
 from typing import Unpack
 
 from msgspec.structs import asdict
 
+from node.interface.errors import Conflict, HoraeError, PreconditionFailed
+from node.interface.jobs import JobName, JobRef
 from node.interface.paging import Page, PageOptions
 from node.service.core.base import BaseService
 from node.service.core.paging import encode_cursor, in_turns, invalid_cursor
+from node.service.core.proposer import in_slices, refusal_code
+from node.service.core.reads import find_job
+from statemachine.access.audit_actions import action_in, verb_in
+from statemachine.access.audit_actor import TOKEN_PREFIX, actor_of
 from statemachine.model.limits import AUDIT_OVERFLOW_MAX, INT_MAX
-from statemachine.model.records import AuditEntry
+from statemachine.model.records import ANONYMOUS, CLUSTER_KEY, AuditEntry
+from statemachine.model.tasks import is_call
 
 SCAN_MAX = 4 * AUDIT_OVERFLOW_MAX
 """Entries scanned per page, in about a second. A filter finds an entry behind a flood on its first page."""
+CONFLICTS = (Conflict, PreconditionFailed)
+"""The refusals that a node records itself. The others are about the request or the node, not about a resource."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Subject:
+    """What a refused request was about: a job, a run, or anything else by its name."""
+
+    job: JobRef | None = None
+    run_id: str | None = None
+    about: str = ""
+    team: str | None = None
 
 
 class AuditView(AuditEntry, frozen=True, kw_only=True):
@@ -28,7 +49,7 @@ class AuditFilter:
 
     team: str | None = None
     caller_id: str | None = None
-    """The ID or the name of the caller."""
+    """The ID, the actor or the name of the caller."""
     verb: str | None = None
     about: str | None = None
     from_ms: int | None = None
@@ -37,12 +58,19 @@ class AuditFilter:
     def fits(self, entry: AuditEntry) -> bool:
         return (
             self.team in (None, entry.team)
-            and self.caller_id in (None, entry.caller_id, entry.caller)
-            and self.verb in (None, entry.verb)
+            and (self.caller_id is None or _is_by(entry, self.caller_id))
+            and self.verb in (None, action_in(entry), verb_in(entry))
             and self.about in (None, entry.about, entry.name)
             and (self.from_ms is None or entry.at_ms >= self.from_ms)
             and (self.to_ms is None or entry.at_ms < self.to_ms)
         )
+
+
+def _is_by(entry: AuditEntry, caller: str) -> bool:
+    if caller in (ANONYMOUS, CLUSTER_KEY) or (caller.startswith(TOKEN_PREFIX) and "/" in caller):
+        # These select one actor, and not a token that was named like it.
+        return caller == actor_of(entry.caller_id, entry.caller, entry.caller_team)
+    return caller in (entry.caller_id, entry.caller)
 
 
 ANY_CHANGE = AuditFilter()
@@ -68,3 +96,31 @@ class Audit(BaseService):
                     items.append(AuditView(**asdict(entry), removed_after=view.audit_removed_after(entry.number)))
             more = last is not None and next(view.audit_entries(last), None) is not None
         return Page(items=items, next_cursor=encode_cursor("audit", str(last)) if more else None, read=read)
+
+    async def record_refusals(
+        self, action: str, refusals: Sequence[tuple[Subject, HoraeError]], *, recorded: Container[JobRef] = ()
+    ) -> None:
+        """Record refusals that no command has, except those about the `recorded` jobs or a task's calls.
+
+        Raise no error, because the caller must get the refusal itself.
+        """
+        new = [(subject, error) for subject, error in refusals if subject.job is None or subject.job not in recorded]
+        await in_slices(lambda refusal: self._record(action, *refusal, recorded), new)
+
+    async def _record(self, action: str, subject: Subject, error: HoraeError, recorded: Container[JobRef]) -> None:
+        about, name, team = subject.run_id or subject.about, None, subject.team
+        with suppress(HoraeError):
+            with self._reads.open_at(0) as (view, _):
+                job = None if subject.job is None else find_job(view, subject.job)
+                run = None if subject.run_id is None else view.run(subject.run_id)
+            if job is not None:
+                if is_call(job) or job.job_id in recorded:
+                    return
+                about, name, team = job.job_id, job.name, job.team
+            elif isinstance(subject.job, JobName):
+                about, team = subject.job.name, subject.job.team
+            elif subject.job is not None:
+                about = subject.job
+            elif run is not None:
+                team = run.team
+            await self._proposer.note(action, about, name=name, team=team, code=refusal_code(error))

@@ -550,7 +550,7 @@ class Jobs(BaseService):
             raise error
         if job.move_ticks:
             job = with_first_moves(view, job)
-        return completed(job) or _create_command(request, job, put.idempotency_key, digest)
+        return completed(job) or replace(_create_command(request, job, put.idempotency_key, digest), is_put=True)
 
     def _admit_put(self, put: JobPut, job_id: str, now_ms: int, stored: Job | None = None) -> Job:
         request, requested_ms = with_current_time(put.request, now_ms, stored)

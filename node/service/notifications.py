@@ -87,8 +87,12 @@ class Notifications(BaseService):
             return DeliveryResultResponse(destination=_shown(notify, destination), error=error)
 
         with self._tests.hold(len(notify.destinations)):
-            await self._proposer.audit("test_notification", team if job is None else job.job_id)
-            return await asyncio.gather(*map(send, notify.destinations))
+            about, name = (team, None) if job is None else (job.job_id, job.name)
+            async with self._proposer.audited("test_notification", about, name=name, team=team) as outcome:
+                results = await asyncio.gather(*map(send, notify.destinations))
+                if any(result.error for result in results):
+                    outcome.code = "delivery_failed"
+                return results
 
 
 def check_destinations(deps: Dependencies, notify: Notify | None, stored: Notify | None) -> None:

@@ -21,7 +21,7 @@ from node.base.access_keys import (
 from node.base.names import identifier_error, label_error, name_error
 from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule
-from node.interface.access import CALLER, CLUSTER_KEY, JWT_PREFIX, PERSON_PREFIX, Caller
+from node.interface.access import CALLER, JWT_PREFIX, PERSON_PREFIX, Caller
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unauthorized
 from node.interface.paging import Consistency, Page, PageOptions
 from node.service.core.base import BaseService, Dependencies
@@ -31,6 +31,7 @@ from node.service.teams import TeamNames
 from statemachine.model.fields import doc, limit_errors
 from statemachine.model.limits import DAY_S, RUN_ON_MAX, TEAM_LENGTH_MAX, TIME_MS_MAX, TOKENS_MAX
 from statemachine.model.records import (
+    CLUSTER_KEY,
     LOGIN_ID_PREFIX,
     Token,
 )
@@ -215,11 +216,11 @@ class Tokens(BaseService):
             with suppress(NotFound):
                 await self.revoke(token.token_id)
 
-        # This entry blocks the owner on every node. They could otherwise create tokens faster than they lose them.
-        await self._proposer.audit("revoke_owner", key)
-        with later_part(is_later=True):
-            tokens = (await self._owned_by(key)).get(key, ())
-            await in_slices(revoke, tokens)
+        # The first entry blocks the owner on every node. They could otherwise create tokens faster than they lose them.
+        async with self._proposer.audited("revoke_owner", key):
+            with later_part(is_later=True):
+                tokens = (await self._owned_by(key)).get(key, ())
+                await in_slices(revoke, tokens)
         return tokens
 
     async def are_required(self) -> bool:

@@ -174,11 +174,16 @@ class AuditResponse(TypedDict):
     caller: str
     """Token ID, `anonymous` if no token is required, or `cluster-key`."""
     caller_name: str
-    """The token's name at the time."""
+    """The token's name at the time. It is not unique, so show `actor` instead."""
+    actor: str
+    """Who made the request: `token:TEAM/NAME` (`*` for all teams, `?` if unknown), `sso:NAME`, `jwt:NAME`,
+    `anonymous` or `cluster-key`."""
     address: str
     """Address of the client, or of the node that forwarded the request."""
+    action: str
+    """Requested action, such as `rollback_job`, `reset_team` or `pause_group`."""
     verb: str
-    """Requested operation."""
+    """Kind of write behind the action, such as `put_job`, `delete_team` or `put_group`."""
     about: str
     """ID or name of the object."""
     name: str | None
@@ -190,7 +195,8 @@ class AuditResponse(TypedDict):
     version_after: int | None
     """New version, or null if the object was deleted or is unversioned."""
     outcome: str
-    """`ok`, `existing` for a repeated request, or the error code."""
+    """`ok`, `existing` for a repeated request, or the error code. An action such as a backup first has an entry
+    with `started`."""
     removed_after: int
     """Number of entries like this one, by the same caller later that day, that were removed as overflow."""
 
@@ -1664,7 +1670,7 @@ class JobResponse(TypedDict):
     pause_reason: str | None
     """Reason given for the pause."""
     paused_by: str | None
-    """Name of the token that paused the job. Null if `pause_on_failure` did, or if it is unknown."""
+    """Who paused the job, as in the audit log. Null if `pause_on_failure` did, or if it is unknown."""
     quarantined_at: str | None
     """Time of the quarantine, or null if the job is not quarantined."""
     quarantine_reason: str | None
@@ -1830,7 +1836,7 @@ class JobChangedResponse(TypedDict):
     pause_reason: str | None
     """Reason given for the pause."""
     paused_by: str | None
-    """Name of the token that paused the job. Null if `pause_on_failure` did, or if it is unknown."""
+    """Who paused the job, as in the audit log. Null if `pause_on_failure` did, or if it is unknown."""
     quarantined_at: str | None
     """Time of the quarantine, or null if the job is not quarantined."""
     quarantine_reason: str | None

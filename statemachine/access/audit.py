@@ -3,6 +3,8 @@
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from statemachine.access.audit_actions import actions_of, outcome_of
+from statemachine.access.audit_actor import actor_of
 from statemachine.access.audit_retention import retain
 from statemachine.access.grants import requires_tokens
 from statemachine.access.secrets import secret_of
@@ -42,8 +44,9 @@ class _Subject(NamedTuple):
 
 
 class _Action(NamedTuple):
-    """What a command did to its subject. `code` is that of its reply."""
+    """What a command did to its subject. `code` is the outcome that the caller gets."""
 
+    verb: str
     about: str
     name: str | None
     team: str | None
@@ -69,17 +72,17 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
         # The proposing node had not yet applied the entry that turned authentication on.
         return c.PlainReply(code="token_required")
     before = _subject(ctx, inner)
-    is_routine = _is_routine(ctx, inner)
-    ctx.caller = command.caller
+    verbs = () if _is_routine(ctx, inner) else actions_of(ctx, inner, command.caller_id)
+    ctx.caller = actor_of(command.caller_id, command.caller, command.caller_team)
     reply = handle(ctx, inner)
     ctx.caller = None
     if isinstance(inner, c.CreateJobs) and isinstance(reply, c.CreateJobsReply) and reply.replies:
         pairs = zip(inner.creates, reply.replies, strict=True)
-        _record(ctx, command, "put_job", [_create_action(put, one) for put, one in pairs if not is_call(put.job)])
-    elif not is_routine:
-        verb = inner.verb if isinstance(inner, c.NoteAction) else str(type(inner).__struct_config__.tag)
-        about, version = _created_id(reply) or before.about, _subject(ctx, inner).version
-        _record(ctx, command, verb, [_Action(about, before.name, before.team, before.version, version, reply.code)])
+        creates = [_create_action(ctx, put, one) for put, one in pairs if not is_call(put.job)]
+        _record(ctx, command, [action for action in creates if action])
+    elif verbs and (code := outcome_of(ctx, inner, reply)):
+        about, versions = _created_id(reply) or before.about, (before.version, _subject(ctx, inner).version)
+        _record(ctx, command, [_Action(verb, about, before.name, before.team, *versions, code) for verb in verbs])
     return reply
 
 
@@ -112,13 +115,14 @@ def _is_call(ctx: ApplyContext, job_id: str) -> bool:
     return job is not None and is_call(job)
 
 
-def _create_action(create: c.PutJob, reply: c.JobReply) -> _Action:
-    job = create.job
-    version = 1 if reply.code == "ok" else None
-    return _Action(reply.job_id or job.job_id, job.name, job.team, None, version, reply.code)
+def _create_action(ctx: ApplyContext, create: c.PutJob, reply: c.JobReply) -> _Action | None:
+    job, is_new = create.job, reply.code == "ok"
+    if (code := "ok" if is_new else outcome_of(ctx, create, reply)) is None:
+        return None
+    return _Action("create_job", reply.job_id or job.job_id, job.name, job.team, None, 1 if is_new else None, code)
 
 
-def _record(ctx: ApplyContext, command: c.Audited, verb: str, actions: Sequence[_Action]) -> None:
+def _record(ctx: ApplyContext, command: c.Audited, actions: Sequence[_Action]) -> None:
     now_ms = ctx.now_ms
     ctx.audit_entries += [
         AuditEntry(
@@ -127,7 +131,7 @@ def _record(ctx: ApplyContext, command: c.Audited, verb: str, actions: Sequence[
             caller_id=command.caller_id,
             caller=command.caller,
             address=command.address,
-            verb=verb,
+            verb=action.verb,
             # Rejected commands are logged too, and their names can be of any length.
             about=action.about[:NAME_LENGTH_MAX],
             name=action.name and action.name[:NAME_LENGTH_MAX],
@@ -202,7 +206,7 @@ def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
         case c.PauseCluster() | c.ResumeCluster() | c.AcceptClock() | c.CreateJobs():
             return _Subject()
         case _:  # NoteAction. mypy rejects this line if an AuditedCommand has no case above.
-            return _Subject(command.about)
+            return _Subject(command.about, command.name, command.team)
 
 
 def _job(ctx: ApplyContext, job_id: str, *, name: str | None = None, team: str | None = None) -> _Subject:

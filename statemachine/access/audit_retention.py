@@ -11,6 +11,7 @@ from itertools import groupby, islice
 
 import msgspec
 
+from statemachine.access.audit_actions import STARTED
 from statemachine.model.history_files import DAY_MS
 from statemachine.model.limits import (
     AUDIT_CALLER_DAILY_MIN,
@@ -46,6 +47,8 @@ class AuditSeries(msgspec.Struct, array_like=True):
 
 
 _decode_series = decoder_of(AuditSeries)
+_RESULTS = {"ok": "ok", STARTED: STARTED}
+"""The outcomes that have series of their own. All others count as rejected."""
 
 
 def retain(ctx: ApplyContext, entries: Sequence[AuditEntry]) -> None:
@@ -62,14 +65,14 @@ def retain(ctx: ApplyContext, entries: Sequence[AuditEntry]) -> None:
 
 def _kind(entry: AuditEntry) -> tuple[object, ...]:
     """Return all that decides an entry's series and its allowance there."""
-    operation = entry.verb, entry.version_before is None, entry.code == "ok"
+    operation = entry.verb, entry.version_before is None, _RESULTS.get(entry.code)
     return entry.caller_id, entry.caller_team, operation, entry.at_ms // DAY_MS
 
 
 def _series_key(entry: AuditEntry) -> bytes:
     owner = f"caller {entry.caller_id}" if entry.caller_team is None else f"team {entry.caller_team}"
-    is_create = entry.verb == "put_job" and entry.version_before is None
-    return pair_key(owner, f"{'create_job' if is_create else entry.verb} {'ok' if entry.code == 'ok' else 'rejected'}")
+    is_old_create = entry.verb == "put_job" and entry.version_before is None
+    return pair_key(owner, f"{'create_job' if is_old_create else entry.verb} {_RESULTS.get(entry.code, 'rejected')}")
 
 
 def _add_to_series(ctx: ApplyContext, entries: Sequence[AuditEntry]) -> None:

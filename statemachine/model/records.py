@@ -934,7 +934,7 @@ class AuditEntry(Record, frozen=True, kw_only=True):
     """The token's name at the time. The token may have been revoked since."""
     address: str
     verb: str
-    """The requested operation."""
+    """The requested action. Read it with the functions of access/audit_actions.py, which know older entries."""
     about: str = ""
     """The id or name of the object to change."""
     name: str | None = None
@@ -944,7 +944,7 @@ class AuditEntry(Record, frozen=True, kw_only=True):
     version_after: int | None = None
     """None if the object is unversioned or does not exist."""
     code: str = "ok"
-    """"ok", or the error code."""
+    """"ok", "existing", "started" or the error code."""
     caller_team: str | None = None
     """The team of the caller's token; None for cluster-wide callers."""
 
@@ -960,6 +960,8 @@ LOGIN_ID_PREFIX = "sso-"
 """The start of a login token's ID. A ULID follows, so these tokens are stored together, oldest first."""
 ANONYMOUS = "anonymous"
 """The caller id of requests to a cluster that requires no tokens."""
+CLUSTER_KEY = "cluster-key"
+"""The ID of callers that authenticate with a token derived from the cluster secret."""
 
 
 class JoinedNode(Record, frozen=True, kw_only=True):

@@ -271,6 +271,8 @@ class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
     """Reject an update with `already_started` if the one-off job's run is claimed, is running or has succeeded."""
     previous_success_ms: Annotated[TimeMs | None, OMIT_DEFAULT] = None
     """The time up to which a new incremental job has done its work elsewhere. An update ignores it."""
+    is_put: Annotated[bool, OMIT_DEFAULT] = False
+    """True for the create of a PUT, whose node replaces the job instead if the name is taken."""
 
 
 class CreateJobs(Command, frozen=True, kw_only=True, tag="create_jobs"):
@@ -1056,10 +1058,13 @@ class Audited(Command, frozen=True, kw_only=True, tag="audited"):
 
 
 class NoteAction(Command, frozen=True, kw_only=True, tag="note_action"):
-    """A no-op that, wrapped in Audited, records an action performed outside the Raft log."""
+    """A no-op that, wrapped in Audited, records an action outside the Raft log, or a request that a node refused."""
 
     verb: Word
-    about: Word = ""
+    about: Annotated[str, Meta(max_length=NAME_LENGTH_MAX)] = ""
+    name: Annotated[str, Meta(max_length=NAME_LENGTH_MAX)] | None = None
+    team: Word | None = None
+    code: Word = "ok"
 
 
 # Maintenance
@@ -1262,7 +1267,7 @@ AuditedCommand = (
     | ResumeCluster
     | AcceptClock
 )
-"""The commands that API callers cause. Their tags are the verbs of the audit log."""
+"""The commands that API callers cause. Their tags are the verbs of the audit log (access/audit_actions.py)."""
 
 AnyCommand = (
     PutJob

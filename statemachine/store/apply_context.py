@@ -100,7 +100,7 @@ class ApplyContext:
         self.subject: str | None = None
         """Id of the job or run being processed. If an exception is raised now, that job is quarantined."""
         self.caller: str | None = None
-        """The name of the token whose command is being applied, if it is audited."""
+        """The caller whose command is being applied, if it is audited (access/audit_actor.py)."""
         self.audit_entries: list[AuditEntry] = []
         """The entries that `store_audit_entries` has yet to write (access/audit.py)."""
         self.items = 0

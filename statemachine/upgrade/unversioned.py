@@ -68,6 +68,7 @@ from statemachine.upgrade.version_6_runs import with_waits_for
 
 BATCH_ROWS = 1000
 """The rows that are in memory at once."""
+_decode_audit_entry = decoder_of(AuditEntry)
 _SAME_ROWS = ("job_runs", "job_backfills", "ended_sessions", "idempotency_times")
 _SAME_KEYS: dict[str, Callable[[bytes], object]] = {
     "job_archive": decode_job,
@@ -78,7 +79,8 @@ _SAME_KEYS: dict[str, Callable[[bytes], object]] = {
     "proposers": decoder_of(Proposer),
     "idempotency": decode_idempotency,
     # The entries join no series, whose daily allowance would remove some. They expire by age.
-    "audit": decoder_of(AuditEntry),
+    # They do not say which team a token had, and None would show it as a token for all teams.
+    "audit": lambda value: replace(_decode_audit_entry(value), caller_team="?"),
 }
 _FAILURES = (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT)
 

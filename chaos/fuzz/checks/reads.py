@@ -64,7 +64,7 @@ def check_versions(model: Model, job: JobModel, get: Get) -> Iterator[Finding]:
         if found is not None and job.job_id not in [one["job_id"] for one in found]:
             yield Finding("versions", f"job {job.name}: it has a history, but is not found by its name")
     shown = {item["version"]: item for item in items or ()}
-    authors = {one.when.first_ms: one.token.name for one in model.exchanges if one.verb != "GET" and one.status < 300}
+    authors = {one.when.first_ms: one.token.actor for one in model.exchanges if one.verb != "GET" and one.status < 300}
     for revision in job.revisions[-OLDER_EDITS_KEPT_MAX:]:
         item, (first_ms, last_ms) = shown.get(revision.version), revision.started
         if (
@@ -218,7 +218,7 @@ def check_settings(model: Model, get: Get) -> Iterator[Finding]:
     )
     tokens = [(one["token_id"], one["role"], one["team"]) for one in get("/v1/tokens") if not one["person"]]
     yield from _compare("/v1/tokens", tokens, ((one.token_id, one.role, one.team) for one in model.tokens if one.role))
-    audited = {(one["caller_name"], one["about"]) for one in get("/v1/audit?limit=500") if one["outcome"] == "ok"}
+    audited = {(one["actor"], one["about"]) for one in get("/v1/audit?limit=500") if one["outcome"] == "ok"}
     group_versions = set()
     for one in model.exchanges:
         if one.status == 200 and one.verb != "GET" and one.path.startswith("/v1/groups/"):
@@ -233,7 +233,7 @@ def check_settings(model: Model, get: Get) -> Iterator[Finding]:
             has_id = one.status == 201 or is_by_name
             created = one.response.get("token_id") or one.response.get("job_id") if has_id else None
             about = created or one.path.partition("?")[0].rpartition("/")[2]
-            if ":" not in one.path and (one.token.name, about) not in audited:
+            if ":" not in one.path and (one.token.actor, about) not in audited:
                 yield Finding("audit", f"{one.verb} {one.path} by {one.token.name} is not in the audit log")
 
 

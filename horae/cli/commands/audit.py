@@ -18,9 +18,10 @@ from horae.cli.support.watch import show_or_watch, watch_option
 @click.option(
     "--caller",
     metavar="NAME",
-    help="Filter by who made the change: a name, a token ID, 'anonymous' or 'cluster-key' (a bootstrap token).",
+    help="Filter by who made the change: token:TEAM/NAME, a name, a token ID, 'anonymous' or 'cluster-key' "
+    "(a bootstrap token).",
 )
-@click.option("--verb", help="Filter by operation, such as delete_job.")
+@click.option("--verb", help="Filter by action, such as delete_job.")
 @click.option("--about", metavar="ID|NAME", help="Filter by the ID or name of the changed resource.")
 @click.option(
     "--since", "--from", "since", type=TIME, help="Show entries at or after this time, such as 1h (ago) or 07:00."
@@ -45,7 +46,7 @@ def audit(server: str, output: str | None, watch: bool, **query: Any) -> None:
 
 
 def _table(page: Json) -> str:
-    columns = ("TIME", "CALLER", "VERB", "RESOURCE", "TEAM", "VERSION", "OUTCOME", "ADDRESS", "CALLER ID")
+    columns = ("TIME", "CALLER", "ACTION", "RESOURCE", "TEAM", "VERSION", "OUTCOME", "ADDRESS", "CALLER ID")
     return with_page_hint(table(columns, [_row(item) for item in page["items"]]), page)
 
 
@@ -54,6 +55,6 @@ def _row(item: Json) -> Sequence[Any]:
     removed = item["removed_after"]
     outcome = item["outcome"] + (f" (+{removed:,} removed)" if removed else "")
     return (
-        *(item["at"], item["caller_name"], item["verb"], item["name"] or item["about"], item["team"]),
+        *(item["at"], item["actor"], item["action"], item["name"] or item["about"], item["team"]),
         *(f"{before} → {after}", outcome, item["address"], item["caller"]),
     )

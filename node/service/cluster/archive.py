@@ -85,9 +85,9 @@ class Archive(BaseService):
         present = set().union(*held.values(), await self._store.in_bucket(files))
         lost = [file for file in files if file.path not in present]
         if not dry_run:
-            await self._proposer.audit("forget_history")
-            for number, start in enumerate(range(0, len(lost), HISTORY_FILES_REMOVED_MAX)):
-                await self._remove(sequence + number, lost[start : start + HISTORY_FILES_REMOVED_MAX])
+            async with self._proposer.audited("forget_history"):
+                for number, start in enumerate(range(0, len(lost), HISTORY_FILES_REMOVED_MAX)):
+                    await self._remove(sequence + number, lost[start : start + HISTORY_FILES_REMOVED_MAX])
         return lost, [node for node in nodes if node not in held]
 
     async def _remove(self, sequence: int, files: Sequence[HistoryFile]) -> None:

@@ -181,11 +181,11 @@ class Cluster(BaseService):
 
     async def backup(self) -> AsyncGenerator[bytes]:
         """Stream a backup with every write acknowledged so far. Raise Overloaded if this node is streaming another."""
-        await self._proposer.audit("backup")
-        await self._reads.read_index()
-        async with aclosing(self._backups.stream(self._reads.reader, self._log.status)) as chunks:
-            async for chunk in chunks:
-                yield chunk
+        async with self._proposer.audited("backup"):
+            await self._reads.read_index()
+            async with aclosing(self._backups.stream(self._reads.reader, self._log.status)) as chunks:
+                async for chunk in chunks:
+                    yield chunk
 
     async def drain(self, *, undo: bool = False, deadline_s: float | None = None) -> NodeResponse:
         """Drain this node, or with `undo` return it to service. Wait a few seconds for its buckets to move.
@@ -193,7 +193,10 @@ class Cluster(BaseService):
         After `deadline_s` seconds, the node stops its remaining attempts and they are redelivered.
         Raise Conflict if no other node can take the buckets. A restart ends the drain.
         """
-        await self._proposer.audit("undrain" if undo else "drain", self._node)
+        async with self._proposer.audited("undrain" if undo else "drain", self._node):
+            return await self._drain(undo, deadline_s)
+
+    async def _drain(self, undo: bool, deadline_s: float | None) -> NodeResponse:
         with await self._reads.open() as (view, _):
             eligible = {
                 session.node
@@ -216,7 +219,10 @@ class Cluster(BaseService):
 
     async def drain_worker(self, node: str, *, undo: bool = False, deadline_s: float | None = None) -> NodeResponse:
         """Like `drain`, for a worker that is connected to this node. Raise Unavailable if it is not."""
-        await self._proposer.audit("undrain" if undo else "drain", node)
+        async with self._proposer.audited("undrain" if undo else "drain", node):
+            return await self._drain_connected(node, undo, deadline_s)
+
+    async def _drain_connected(self, node: str, undo: bool, deadline_s: float | None) -> NodeResponse:
         if not self._drain_worker(node, not undo, deadline_s):
             raise Unavailable(f"Worker {node} is not connected to node {self._node}; it may be moving. Retry shortly.")
         if not await self._wait(ANNOUNCE_TIMEOUT_S, lambda view: _is_draining(view.session(node)) != undo):
@@ -246,7 +252,10 @@ class Cluster(BaseService):
                 f"Node {node} has a live session. If it is running, use `horae cluster drain {node}`. If it has just "
                 "stopped, retry in a few seconds."
             )
-        await self._proposer.audit("purge", node)
+        async with self._proposer.audited("purge", node):
+            return await self._revoke_claims(node, session)
+
+    async def _revoke_claims(self, node: str, session: Session) -> int:
         # The leader files an ended session's claims as disconnected in batches.
         if not await self._wait(ANNOUNCE_TIMEOUT_S, lambda view: node not in dict(view.ended_sessions())):
             raise Unavailable(f"The session of node {node} is still being expired. Retry the request.")
@@ -284,14 +293,14 @@ class Cluster(BaseService):
             raise Unavailable(f"This node is not the leader ({leader} is); nothing was changed. Retry the request.")
         if to is None and members == (self._node,):
             raise Conflict(f"Cannot transfer leadership: node {self._node} is the only member.")
-        await self._proposer.audit("transfer_leadership", to or "")
-        try:
-            transferred = to == self._node or await self._log.transfer_leadership(to)
-        except LogError as error:
-            raise Unavailable from error
-        if not transferred:
-            raise Unavailable("No other node took over in time, so this node is still the leader.")
-        return self._log.status.leader or ""
+        async with self._proposer.audited("transfer_leadership", to or ""):
+            try:
+                transferred = to == self._node or await self._log.transfer_leadership(to)
+            except LogError as error:
+                raise Unavailable from error
+            if not transferred:
+                raise Unavailable("No other node took over in time, so this node is still the leader.")
+            return self._log.status.leader or ""
 
     async def add_member(self, node: str, *, raft: str) -> Sequence[str]:
         """Promote the learner that listens on `raft` to a voter, or record that a member has moved. Return the members.
@@ -302,8 +311,8 @@ class Cluster(BaseService):
         is_repeat = node in self._log.status.members and session is not None and session.raft == raft
         if not is_repeat:
             _check_learner(node, raft, session)
-        await self._proposer.audit("add_member", node)
-        return await self._change_member(node, raft)
+        async with self._proposer.audited("add_member", node):
+            return await self._change_member(node, raft)
 
     async def remove_member(self, node: str) -> Sequence[str]:
         """Remove another voter and return the members. Raise NotFound for an unknown node or a worker.
@@ -320,8 +329,8 @@ class Cluster(BaseService):
             )
         if node in members:
             await self._archive.check_removal(node)
-        await self._proposer.audit("remove_member", node)
-        return await self._change_member(node, None)
+        async with self._proposer.audited("remove_member", node):
+            return await self._change_member(node, None)
 
     async def _session_of(self, node: str) -> Session | None:
         with await self._reads.open() as (view, _):

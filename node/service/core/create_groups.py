@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from node.base.tasks import Tasks
 from node.interface.access import CALLER, Caller
+from node.interface.audit_trail import REFUSED, add_to_trail
 from statemachine.protocol.commands import CREATED_JOBS_MAX, AnyReply, PutJob
 
 LINGER_S = 0.25
@@ -55,9 +56,12 @@ class CreateGroups:
         queue.creates[reply] = create
         if len(queue.creates) >= queue.expected:
             queue.is_full.set()
-        return await reply
+        if (result := await reply) is not None and result.code != "ok":
+            add_to_trail(create, result)
+        return result
 
     async def _drain(self, caller: Caller | None, queue: _Queue) -> None:
+        REFUSED.set(None)  # This task has the context of one request, but works for many.
         clock = asyncio.get_running_loop().time
         try:
             while queue.creates:

@@ -1,12 +1,16 @@
 """Writes: propose a command to the Raft log once, and report accurately whether it may have been applied."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
+from dataclasses import dataclass
+from functools import partial
 
 from node.base.clock import Clock
 from node.base.version_hold import HOLD_REMEDY, describe_hold, holders
 from node.interface.access import CALLER, AuditAction
+from node.interface.audit_trail import add_to_trail
 from node.interface.errors import (
     Conflict,
     DiskFull,
@@ -30,6 +34,7 @@ from node.session.quorum_probe import QuorumProbe
 from raftlog.base import errors as log_errors
 from raftlog.base.config import COMMAND_BYTES_MAX
 from raftlog.base.interface import Lane, Log
+from statemachine.access.audit_actions import STARTED
 from statemachine.access.grants import denied_field
 from statemachine.cluster.upgrades import newest_versions
 from statemachine.model.cluster_version import newest_feature
@@ -51,8 +56,15 @@ CLOCK_OFF = (
     "This is expected for a few seconds after a restart, downtime or a clock jump, until the node has "
     "learned the cluster time: wait and retry. If it lasts longer, check time synchronization."
 )
-NOT_AUDITED = (commands.Complete, commands.Heartbeat, commands.PollTasks, commands.ExpireLeases)
-"""Reports from targets are too frequent to audit, and the run records them. A purge has one entry for all batches."""
+_Audited = commands.AuditedCommand | NoteAction
+"""Other commands are a target's reports, which the run records, or steps of a request that has its own entry."""
+
+
+@dataclass(slots=True)
+class Outcome:
+    """The outcome that an action's last audit entry gets if the action raises no error."""
+
+    code: str = "ok"
 
 
 class Proposer:
@@ -87,6 +99,8 @@ class Proposer:
             if may_wait and await self._wait_for_version(newest_feature(command).version):
                 return await self.propose(command, lane=lane, may_wait=False)  # The rejection changed nothing.
             raise self._upgrade_required(command)
+        if isinstance(command, _Audited):
+            add_to_trail(command, reply)
         return reply
 
     async def _confirm_time(self, stamped: Sequence[Command]) -> None:
@@ -148,10 +162,47 @@ class Proposer:
         path = path.removesuffix("_ms")  # A command's `until_ms` is `until` in the request.
         return UpgradeRequired(f"The value of `{path}` {message}. {remedy}", [FieldError(path=path, message=message)])
 
-    async def audit(self, verb: AuditAction, about: str = "") -> None:
-        """Write an audit entry for an action that is not a command. Call this before performing the action."""
-        if CALLER.get() is not None:
-            expect_ok(await self.propose(NoteAction(now_ms=self._clock.wall_ms(), verb=verb, about=about)))
+    @asynccontextmanager
+    async def audited(
+        self, verb: AuditAction, about: str = "", *, name: str | None = None, team: str | None = None
+    ) -> AsyncIterator[Outcome]:
+        """Audit an action that is not a command, with one entry before it and one for its outcome.
+
+        The action does not start without the first. The second is missing if the node or the request ends early.
+        """
+        note, outcome = partial(self.note, verb, about, name=name, team=team), Outcome()
+        await note(code=STARTED)
+        try:
+            yield outcome
+        except HoraeError as error:
+            with suppress(HoraeError):
+                await note(code=refusal_code(error))
+            raise
+        with suppress(HoraeError):  # The action has happened, and the caller must hear so.
+            await note(code=outcome.code)
+
+    async def note(self, verb: str, about: str, *, name: str | None, team: str | None, code: str) -> None:
+        """Write an audit entry for the current caller, if there is one."""
+        if CALLER.get() is None:
+            return
+        note = NoteAction(
+            now_ms=self._clock.wall_ms(),
+            verb=verb,
+            about=about[:NAME_LENGTH_MAX],
+            name=name and name[:NAME_LENGTH_MAX],
+            team=team and team[:WORD_LENGTH_MAX],
+            code=code,
+        )
+        expect_ok(await self.propose(note))
+        if code != STARTED:
+            add_to_trail(note, commands.PlainReply(code=code))
+
+
+def refusal_code(error: HoraeError) -> str:
+    """Return an error's outcome in the audit log, such as `already_deleted`."""
+    if isinstance(error, PreconditionFailed):
+        return "version_conflict"
+    return re.sub(r"(?<!^)(?=[A-Z])", "_", type(error).__name__).lower()
 
 
 def expect_ok(reply: AnyReply) -> None:
@@ -210,7 +261,7 @@ def later_part(*, is_later: bool) -> Iterator[None]:
 def _with_caller(command: Command) -> Command:
     """Wrap a command with the current caller's identity, for the audit log."""
     caller = CALLER.get()
-    if caller is None or isinstance(command, NOT_AUDITED):
+    if caller is None or not isinstance(command, _Audited):
         return command
     return Audited(
         now_ms=command.now_ms,

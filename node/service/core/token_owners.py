@@ -10,6 +10,7 @@ from itertools import islice
 
 from node.interface.access import JWT_PREFIX, PERSON_PREFIX
 from node.service.core.reads import Reads
+from statemachine.access.audit_actions import STARTED, verb_in
 from statemachine.model.records import AuditEntry, Token
 
 KEY_LENGTH = 13
@@ -48,9 +49,9 @@ class TokenOwners:
                 entries = list(islice(view.audit_entries_after(self._last_entry), ENTRIES_PER_TURN))
             for entry in entries:
                 self._last_entry = entry.number
-                if entry.verb == "create_token" and entry.code == "ok":
+                if verb_in(entry) == "create_token" and entry.code == "ok":
                     self._add(entry)
-                elif entry.verb == "revoke_owner" and entry.code == "ok":
+                elif entry.verb == "revoke_owner" and entry.code in (STARTED, "ok"):
                     self._blocked_until_ms[entry.about] = entry.at_ms + BLOCKED_MINUTES * 60_000
             if len(entries) < ENTRIES_PER_TURN:
                 return

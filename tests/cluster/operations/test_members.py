@@ -47,7 +47,7 @@ async def test_replacing_the_leader_with_a_new_node_loses_no_tick(cluster: Local
     runs = await until("every tick has run", lambda: all_succeeded(api, job, end_s), 40)
     assert [run["due_at"] for run in runs] == [api_time(second) for second in range(end_s - len(runs), end_s)]
     assert runs[0]["due_at"] == job["next_run_at"]
-    changes = {one["verb"] for one in await api.pages("/v1/audit")}
+    changes = {one["action"] for one in await api.pages("/v1/audit") if one["outcome"] == "ok"}
     assert {"add_member", "remove_member"} <= changes
 
 

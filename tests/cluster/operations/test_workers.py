@@ -61,7 +61,7 @@ async def test_worker_keeps_its_attempt_through_a_silent_member_and_a_restart(
     waiting = asyncio.create_task(horae("cluster", "drain", "w1", "--wait", "--server", cluster.urls[other]))
 
     async def is_waiting() -> bool:
-        return len(await api.pages("/v1/audit?verb=drain")) == 2
+        return [one["outcome"] for one in await api.pages("/v1/audit?verb=drain")].count("ok") == 2
 
     await until("the CLI has drained the worker too", is_waiting, 30)
     (tmp_path / "go").touch()

@@ -74,6 +74,8 @@ async def test_an_entry_is_one_json_line_without_secrets(member: Member) -> None
         "outcome": "ok",
         "caller": "T",
         "caller_name": "ci",
+        "actor": "token:*/ci",
+        "action": "create_job",
         "address": "::1",
         "verb": "put_job",
         "about": "A",

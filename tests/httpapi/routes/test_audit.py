@@ -20,6 +20,8 @@ async def test_change_is_recorded_with_its_caller(api: TestClient) -> None:
         "at": "2026-11-30T01:00:00.000Z",
         "caller": "anonymous",
         "caller_name": "anonymous",
+        "actor": "anonymous",
+        "action": "put_team",
         "address": "127.0.0.1",
         "verb": "put_team",
         "about": "red",

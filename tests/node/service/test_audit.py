@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from node.interface.access import CALLER, Caller
-from node.interface.errors import PreconditionFailed
+from node.interface.errors import NotFound
 from node.policy.resources import TeamRequest
 from node.service.audit import AuditFilter
 from node.service.tokens import TokenRequest
@@ -28,7 +28,7 @@ async def test_entry_records_the_caller_and_versions(idle: LiveNode, caller: Cal
     page = await idle.service.audit.list()
     assert [(item.verb, item.about, item.version_before, item.version_after) for item in page.items] == [
         ("pause_job", created.job_id, 1, 2),
-        ("put_job", created.job_id, None, 1),
+        ("create_job", created.job_id, None, 1),
     ]
     assert {(item.caller_id, item.caller, item.address, item.team, item.code) for item in page.items} == {
         ("T1", "ci", "10.0.0.9", "red", "ok")
@@ -42,17 +42,17 @@ async def test_change_without_a_caller_is_not_audited(idle: LiveNode) -> None:
 
 async def test_rejected_change_is_audited(idle: LiveNode, caller: Caller) -> None:
     CALLER.set(caller)
-    with pytest.raises(PreconditionFailed):
-        await idle.service.teams.put("red", TeamRequest(), expected_version=7)
+    with pytest.raises(NotFound):
+        await idle.service.teams.delete("red")
     [entry] = (await idle.service.audit.list()).items
-    assert (entry.verb, entry.about, entry.code) == ("put_team", "red", "version_conflict")
+    assert (entry.verb, entry.about, entry.code) == ("reset_team", "red", "unknown_team")
 
 
 async def test_backup_is_audited(idle: LiveNode, caller: Caller) -> None:
     CALLER.set(caller)
     async for _ in idle.service.cluster.backup():
         pass
-    assert [item.verb for item in (await idle.service.audit.list()).items] == ["backup"]
+    assert [item.code for item in (await idle.service.audit.list()).items] == ["ok", "started"]
 
 
 async def test_entry_does_not_contain_the_token_value(idle: LiveNode, caller: Caller) -> None:

@@ -2,6 +2,9 @@
 
 from typing import Any
 
+from msgspec.structs import replace
+
+from statemachine.access.audit_actions import action_in, verb_in
 from statemachine.model import limits
 from statemachine.model.groups import GroupSpec
 from statemachine.model.records import AuditEntry, Calendar, Secret, Team, Token
@@ -31,7 +34,7 @@ def summary(entry: AuditEntry) -> tuple[Any, ...]:
 def test_a_change_is_applied_and_recorded_together(driver: Driver) -> None:
     assert audited(driver, put_job("A", name="report", team="red")).code == "ok"
     entry = last(driver)
-    assert summary(entry) == ("put_job", "A", "report", "red", None, 1, "ok")
+    assert summary(entry) == ("create_job", "A", "report", "red", None, 1, "ok")
     assert (entry.caller_id, entry.caller, entry.address, entry.at_ms) == ("T1", "ci", "10.0.0.9", NOW_MS)
     with driver.read_view() as view:
         assert view.job("A") is not None
@@ -44,8 +47,54 @@ def test_unwrapped_commands_are_not_recorded(driver: Driver) -> None:
 
 def test_a_rejected_command_is_recorded(driver: Driver) -> None:
     driver.put("A")
-    assert audited(driver, c.DeleteJob(now_ms=NOW_MS, job_id="A", expected_version=7)).code == "version_conflict"
-    assert summary(last(driver)) == ("delete_job", "A", "job A", "t", 1, 1, "version_conflict")
+    assert audited(driver, put_job("B", name="job A")).code == "name_taken"
+    assert summary(last(driver)) == ("create_job", "B", "job A", "t", None, None, "name_taken")
+
+
+def test_a_rejection_after_which_the_node_reads_again_is_not_recorded(driver: Driver) -> None:
+    driver.put("A")
+    now, put = {"now_ms": NOW_MS}, replace(put_job("B", name="job A"), is_put=True)
+    for command in (
+        c.DeleteJob(**now, job_id="A", expected_version=7),
+        c.DeleteJob(**now, job_id="B", expected_version=1),
+        put_job("B", version=2),
+        put,
+        c.CancelRun(**now, run_id="x"),
+    ):
+        assert audited(driver, command).code != "ok"
+    audited(driver, c.CreateJobs(**now, creates=(put,)))
+    assert entries(driver) == []
+
+
+def test_a_repeated_create_of_a_deleted_job_is_recorded_as_refused(driver: Driver) -> None:
+    driver.put("A", key="k")
+    driver.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
+    audited(driver, put_job("B", key="k", name="job A"))
+    assert last(driver).code == "already_deleted"
+
+
+def test_a_pause_of_a_group_and_its_new_limit_have_an_entry_each(driver: Driver) -> None:
+    for spec in (GroupSpec(), GroupSpec(paused=True), GroupSpec(max_concurrent=1)):
+        audited(driver, c.PutGroup(now_ms=NOW_MS, team="t", name="g", spec=spec))
+    assert [entry.verb for entry in entries(driver)] == ["resume_group", "put_group", "pause_group", "put_group"]
+
+
+def test_a_session_is_recorded_as_a_sign_in_and_out(driver: Driver) -> None:
+    token = Token(token_id="sso-1", name="sso:a", role="viewer", person="T1", roles={"t": "viewer"}, digest=b"d" * 32)
+    audited(driver, c.CreateToken(now_ms=NOW_MS, token=token))
+    audited(driver, c.RevokeToken(now_ms=NOW_MS, token_id="sso-1"))
+    assert [(entry.verb, entry.code) for entry in entries(driver)] == [("sign_out", "ok"), ("sign_in", "ok")]
+
+
+def test_entries_of_earlier_releases_have_an_action_and_keep_their_verb() -> None:
+    for verb, version, action in (
+        ("put_job", None, "create_job"),
+        ("put_job", 1, "update_job"),
+        ("delete_team", 1, "reset_team"),
+        ("put_group", 1, "put_group"),
+    ):
+        entry = AuditEntry(number=1, at_ms=1, caller_id="T", caller="ci", address="", verb=verb, version_before=version)
+        assert (action_in(entry), verb_in(entry)) == (action, verb)
 
 
 def test_a_delete_records_the_previous_job(driver: Driver) -> None:
@@ -72,7 +121,6 @@ def test_each_command_records_its_subject(driver: Driver) -> None:
     cases: list[tuple[c.Command, tuple[Any, ...]]] = [
         (c.CancelRun(**now, run_id=run_id), ("cancel_run", run_id, None, "t", None, None, "ok")),
         (c.Redrive(**now, run_id=run_id), ("redrive", run_id, None, "t", None, None, "illegal_state")),
-        (c.CancelRun(**now, run_id="x"), ("cancel_run", "x", None, None, None, None, "unknown_run")),
         (c.PauseJob(**now, job_id="A", expected_version=1), ("pause_job", "A", "job A", "t", 1, 2, "ok")),
         (begin, ("start_backfill", "b", "job B", "t", 1, 1, "ok")),
         (c.CancelBackfill(**now, backfill_id="b"), ("cancel_backfill", "b", None, "t", None, None, "ok")),
@@ -81,7 +129,7 @@ def test_each_command_records_its_subject(driver: Driver) -> None:
             ("cancel_backfill", "c", None, None, None, None, "unknown_backfill"),
         ),
         (c.PutTeam(**now, team=Team(team="t")), ("put_team", "t", None, "t", None, 1, "ok")),
-        (c.DeleteTeam(**now, team="t"), ("delete_team", "t", None, "t", 1, None, "ok")),
+        (c.DeleteTeam(**now, team="t"), ("reset_team", "t", None, "t", 1, None, "ok")),
         (c.PutGroup(**now, team="t", name="g", spec=GroupSpec()), ("put_group", "g", None, "t", None, 1, "ok")),
         (c.DeleteGroup(**now, team="t", name="g"), ("delete_group", "g", None, "t", 1, None, "ok")),
         (c.PutCalendar(**now, calendar=Calendar(name="x")), ("put_calendar", "x", None, None, None, 1, "ok")),

@@ -48,9 +48,9 @@ def test_each_version_has_its_own_author_and_outlives_the_job(owned: Driver) -> 
         owned.apply(c.Audited(now_ms=NOW_MS, caller_id=name, caller=name, address="", command=encode_command(command)))
     owned.apply(resume(3), c.DeleteJob(now_ms=NOW_MS, job_id="A"))
     assert [(job.updated_by, job.change, job.restored_version) for job in history(owned).versions] == [
-        ("ann", None, None),
-        ("bob", "edit", 1),
-        ("cat", "pause", None),
+        ("token:*/ann", None, None),
+        ("token:*/bob", "edit", 1),
+        ("token:*/cat", "pause", None),
         (None, "resume", None),
     ]
 

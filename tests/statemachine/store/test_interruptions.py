@@ -26,7 +26,7 @@ def test_pauses_are_recorded() -> None:
         pauses = (c.PauseJob(now_ms=NOW_MS, job_id="A", reason="x"), c.PauseCluster(now_ms=NOW_MS, reason="y"))
         driver.apply(*map(by_alice, pauses))
         with driver.read_view() as view:
-            assert view.job("A").paused_by == view.scheduling().pause.by == "alice"
+            assert view.job("A").paused_by == view.scheduling().pause.by == "token:*/alice"
         driver.apply(
             c.ResumeJob(now_ms=NOW_MS + 1, job_id="A", expected_version=2, first_due_ms=None),
             c.ResumeCluster(now_ms=NOW_MS + 1),
@@ -35,7 +35,7 @@ def test_pauses_are_recorded() -> None:
         with driver.read_view() as view:
             assert view.job("A").paused_by is None
             kept = (*view.job("A").interruptions, *view.cluster_pauses())
-    period = {"since_ms": NOW_MS, "until_ms": NOW_MS + 1, "by": "alice"}
+    period = {"since_ms": NOW_MS, "until_ms": NOW_MS + 1, "by": "token:*/alice"}
     both = (
         Interruption(kind="job_paused", reason="x", **period),
         Interruption(kind="cluster_paused", reason="y", **period),

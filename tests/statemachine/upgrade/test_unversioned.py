@@ -10,6 +10,7 @@ import pytest
 from node.base.access_keys import parse_token, token_matches
 from node.base.encryption import SecretCipher
 from node.base.keyring import KeyStore, read_keyring
+from statemachine.access.audit_actor import actor_of
 from statemachine.access.grants import missing_grant, require_tokens
 from statemachine.model.limits import AUDIT_KEPT_MS
 from statemachine.model.records import AttemptOutcome, RunState
@@ -341,3 +342,10 @@ def test_audit_entries_expire_by_age(driver: Driver) -> None:
     note = encode_command(c.NoteAction(now_ms=now_ms, verb="backup"))
     driver.apply(c.Audited(now_ms=now_ms, caller_id="id", caller="name", address="", command=note))
     assert list(driver.table("audit")) == [U64.pack(2), U64.pack(3)]
+
+
+def test_an_audit_entry_does_not_claim_that_its_token_had_all_teams(driver: Driver) -> None:
+    convert_rows(driver, {"audit": {U64.pack(1): row(1, NOW_MS, "id", "ci", "", "backup")}})
+    with driver.read_view() as view:
+        [entry] = view.audit_entries()
+    assert actor_of(entry.caller_id, entry.caller, entry.caller_team) == "token:?/ci"

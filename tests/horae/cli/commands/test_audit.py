@@ -44,8 +44,8 @@ def test_audit_table_shows_caller_operation_and_resource(horae: Horae, server: S
     for version in (1, 2):
         server.backend.audit_put_job("A", name="nightly", version=version)
     head, row, _ = horae("audit", "-o", "table").stdout.splitlines()
-    assert " ".join(head.split()) == "TIME CALLER VERB RESOURCE TEAM VERSION OUTCOME ADDRESS CALLER ID"
-    assert "ci" in row
-    assert "put_job" in row
+    assert " ".join(head.split()) == "TIME CALLER ACTION RESOURCE TEAM VERSION OUTCOME ADDRESS CALLER ID"
+    assert "token:*/ci" in row
+    assert "update_job" in row
     assert "nightly" in row
     assert "1 → 2" in row

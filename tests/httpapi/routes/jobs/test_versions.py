@@ -40,7 +40,7 @@ async def test_history_has_authors_and_changes_and_rollback_skips_pauses(api: Te
     page = await call(api, "GET", f"{job}/versions?limit=3", headers=await backend.auth("viewer", "red"))
     items = page["items"] + (await call(api, "GET", f"{job}/versions?cursor={page['next_cursor']}"))["items"]
     assert [item["change"] for item in items] == ["rollback", "pause", "edit", "create"]
-    assert (items[0]["restored_version"], items[2]["updated_by"]) == (1, "editor-red")
+    assert (items[0]["restored_version"], items[2]["updated_by"]) == (1, "token:red/editor-red")
     assert items[2]["changes"] == [{"path": "priority", "old": 5, "new": 9}, {"path": "labels.a", "new": "b"}]
     assert (await call(api, "GET", f"{job}/diff?to_version=3"))["changes"] == items[2]["changes"]
     await call(api, "POST", f"{job}:rollback", {"to_version": 9}, status=404)
