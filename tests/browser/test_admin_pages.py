@@ -194,7 +194,7 @@ def test_audit_log_is_filtered_by_the_url_paged_and_linked(guarded: Guarded) -> 
     assert "pause job" not in screen.text_of("tbody", "test notification")
     screen.press("Show more")
     screen.see("pause job", "tbody")
-    screen.press("colleague", "tbody")
+    screen.press("token:*/colleague", "tbody")
     screen.until("one row is left", "return document.querySelectorAll('tbody tr').length === 1")
     screen.field("Action").send_keys("resume job")
     screen.see("No matches.")

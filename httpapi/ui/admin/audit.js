@@ -10,7 +10,7 @@ import { link, showList, soft, teamFilter } from "./resource_list.js";
 
 const words = (code) => code.replaceAll("_", " ");
 
-/** The page that shows the subject of an entry, as a path and a query, by the entry's verb. The first match applies. */
+/** The page that shows the subject of an entry, as a path and a query, by the entry's action. The first match applies. */
 const SUBJECTS = [
   [/_job$|^release_quarantine$/, ({ about }) => [jobUrl(about), {}]],
   [/^run_now$/, ({ about }) => [about.includes("-") ? runUrl(about) : jobUrl(about), {}]], // a rejected request names the job
@@ -20,9 +20,20 @@ const SUBJECTS = [
   [/_group$/, ({ about, team }) => ["/ui/groups", { q: about, team }]],
   [/^register_release$|_application$|_task$/, ({ about, team }) => ["/ui/tasks", { q: about, team }]],
   [/_secret$/, ({ about, team }) => ["/ui/secrets", { q: about, team }]],
-  [/_token$/, ({ about }) => ["/ui/tokens", { q: about }]],
+  [/_token$|^sign_in$/, ({ about }) => ["/ui/tokens", { q: about }]],
   [/drain$|_member$|^(clear_alarm|purge|transfer_leadership)$/, () => ["/ui/cluster", {}]],
 ];
+
+/** The badge of each outcome that is not a refusal. Only a change that was made is green. */
+const OUTCOMES = {
+  ok: ["succeeded", "ok"],
+  existing: ["skipped", "repeated"],
+  started: ["active", "started"],
+  outcome_unknown: ["lost", "outcome unknown"],
+};
+
+/** The labels of the filters that are not the name of one action. */
+const FILTER_LABELS = { put_job: "any save of a job", delete_team: "reset team (delete_team)" };
 
 export async function showAudit(page) {
   page.title("Audit log");
@@ -39,12 +50,14 @@ export async function showAudit(page) {
 }
 
 function showEntries(page, verbs) {
+  const actions = verbs.map((verb) => [verb, FILTER_LABELS[verb] ?? words(verb)]);
+  actions.sort(([, first], [, second]) => first.localeCompare(second));
   showList(page, {
     title: "Audit log",
-    intro: "Every change that was applied or rejected, newest first. Request bodies are not recorded.",
+    intro: "The changes that were applied or refused, newest first. Request bodies are not recorded.",
     path: "/v1/audit",
     filters: [
-      { name: "verb", label: "Action", type: "select", options: [["", "All actions"], ...verbs.map((verb) => [verb, words(verb)])] },
+      { name: "verb", label: "Action", type: "select", options: [["", "All actions"], ...actions] },
       { name: "about", label: "Subject", placeholder: "Subject name" },
       { name: "caller", label: "Caller", placeholder: "Caller name" },
       ...teamFilter(),
@@ -57,30 +70,37 @@ function showEntries(page, verbs) {
       { title: "Action", class: "column-time", cell: actionCell },
       { title: "Subject", class: "column-list", cell: subjectCell },
       { title: "Version", class: "column-time", cell: versionCell },
-      { title: "Outcome", cell: ({ outcome }) => badge(["ok", "existing"].includes(outcome) ? "succeeded" : "failed", words(outcome)) },
+      { title: "Outcome", cell: ({ outcome }) => badge(...(OUTCOMES[outcome] ?? ["failed", words(outcome)])) },
     ],
     none: ["No changes yet.", "Changes to jobs, runs, teams, tokens, secrets, calendars and the cluster appear here."],
   });
 }
 
 function callerCell(entry) {
-  return [link("/ui/audit", { caller: entry.caller_name }, entry.caller_name), soft(entry.address)];
+  return [link("/ui/audit", { caller: entry.actor }, entry.actor), soft(entry.address)];
 }
 
-function actionCell({ verb, removed_after: removed }) {
-  return removed ? [words(verb), soft(`and ${removed.toLocaleString("en-US")} more, removed`)] : words(verb);
+function actionCell({ action, removed_after: removed }) {
+  return removed ? [words(action), soft(`and ${removed.toLocaleString("en-US")} more, removed`)] : words(action);
 }
 
 function subjectCell(entry) {
   if (!entry.about) return "–";
   const name = entry.name ?? entry.about;
-  const isGone = /^(delete|revoke)_/.test(entry.verb) && entry.verb !== "delete_team" && entry.outcome === "ok";
-  const target = isGone ? null : SUBJECTS.find(([verbs]) => verbs.test(entry.verb))?.[1](entry);
+  const target = hasPage(entry) ? SUBJECTS.find(([actions]) => actions.test(entry.action))?.[1](entry) : null;
   const history = link("/ui/audit", { about: entry.about }, "history");
   return [target ? link(...target, name) : name, element("span", { class: "soft" }, entry.team && `${entry.team} · `, history)];
 }
 
-function versionCell({ version_before: before, version_after: after }) {
+/** Return false if the subject was deleted, or was never created. */
+function hasPage({ action, name, outcome }) {
+  if (/^(delete|revoke)_/.test(action) && outcome === "ok") return false;
+  if (action.startsWith("create_")) return ["ok", "existing"].includes(outcome);
+  return !action.endsWith("_job") || name !== null; // An entry has the name of every job that was found.
+}
+
+function versionCell({ action, version_before: before, version_after: after }) {
   if (before === after) return String(before ?? "–");
-  return before === null ? "created" : after === null ? "deleted" : `${before} → ${after}`;
+  if (after === null) return action === "reset_team" ? `${before} → defaults` : "deleted";
+  return before === null ? "created" : `${before} → ${after}`;
 }
