@@ -78,6 +78,11 @@ class _Job:
             for op in history.operations
             if op.kind in (*RESTARTS, "delete") and op.result != "fail" and job_id in (op.subject or "")
         ]
+        self._dismissals_s = [
+            op.invoked_s
+            for op in history.operations
+            if op.kind in ("dismiss", "dismiss_dead") and op.result != "fail" and job_id in (op.subject or "")
+        ]
         self._starts_s = sorted([create.ended_s, *(end.at_s for end in worked)])
         schedule = definition.schedule
         self._expressions = [schedule] if isinstance(schedule, str) else schedule or []
@@ -117,7 +122,17 @@ class _Job:
 
     def _is_reported(self, report: HealthReport) -> bool:
         health = report.health.get(self._id)
+        if self._is_dismissed(report.at_s):
+            return True
         return report.is_halted or health in STOPPED or (health == "paused" and self._may_be_paused(report.at_s))
+
+    def _is_dismissed(self, at_s: float) -> bool:
+        """Return whether the job has no tick left and a client has dismissed its dead runs, which ends its failure."""
+        end = self._definition.run_at or self._definition.ends_at
+        if end is None or unix_ms(end) > self._history.wall_ms(self._history.end_s):
+            return False
+        has_finished = all(tick_s <= at_s for tick_s in self._ticks_s)
+        return has_finished and any(invoked_s <= at_s + REPORT_S for invoked_s in self._dismissals_s)
 
     def _may_be_paused(self, at_s: float) -> bool:
         """Return whether a client's pause may be in force. A try without a response can take effect after a resume."""

@@ -101,7 +101,7 @@ def _update_group(ctx: ApplyContext, group: GroupKey, change: int) -> None:
     last = dead_list(ctx).slice_before(group)
     if last is None:
         transaction.delete(key, db=tables.dead_groups)
-        request_completion_check(ctx, group.job_id)  # `after_completion: delete` waits for the job's dead runs.
+        request_completion_check(ctx, group.job_id)  # A finished job fails, and is kept, while it has dead runs.
     else:
         transaction.put(key, GROUP_ROW.pack(runs + change, last.last), db=tables.dead_groups)
     for team in ("", group.team):

@@ -215,10 +215,10 @@ def _with_obstacle(ctx: ApplyContext, late: JobError) -> JobError:
 def _check_recovery(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, incident: Incident) -> Incident:
     """Send `recovered` if the job works again, and return the new state of its incident.
 
-    A run must have succeeded, because an edit, a pause or a cancellation also ends lateness.
+    A run must have succeeded, because an edit, a pause or a cancellation also ends lateness, and a dismissal a failure.
     """
     is_late = read_error(ctx.transaction, ctx.tables.late_jobs, job.job_id) is not None
-    is_working = not (is_late or stats.failed_attempts or job.quarantine)
+    is_working = not (is_late or stats.failed_attempts or stats.consecutive_failures or job.quarantine)
     unchanged = Incident(succeeded_when_told=incident.succeeded_when_told, missed=incident.missed)
     if not is_working or stats.succeeded <= incident.succeeded_when_told:
         return unchanged

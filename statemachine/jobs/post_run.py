@@ -1,4 +1,4 @@
-"""Post-run actions: pause a job that keeps failing, and delete one that has completed.
+"""Post-run actions: pause a job that keeps failing, delete one that has completed, and end a dismissed failure.
 
 They run during the rollup, a second or two after a run ends. The completion check also runs when a backfill ends, when
 a change leaves a job without further ticks, and when the last run of a group leaves the dead list.
@@ -20,6 +20,7 @@ from statemachine.runs.ticks.creation import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import job_backfill_key
 from statemachine.store.schedule_cursor import (
+    first_unrecorded,
     is_over_budget,
     load_runs,
     newest_runs,
@@ -30,6 +31,8 @@ from statemachine.store.schedule_cursor import (
 
 def run_post_run_actions(ctx: ApplyContext, job: Job, stats: JobStats) -> JobStats:
     """Apply `after_completion` and `pause_on_failure` to a live job, and return its updated statistics."""
+    if stats.consecutive_failures and stats.failed_attempts and _is_dismissed(ctx, job):
+        stats = replace(stats, failed_attempts=0)
     if maybe_remove(ctx, job):
         # A job that is kept for its dead runs has nothing left to pause, and a pause would keep it for ever.
         is_kept = ctx.job(job.job_id) is not None and job.pause_on_failure is not None
@@ -47,10 +50,21 @@ def maybe_remove(ctx: ApplyContext, job: Job) -> bool:
     is_idle = _is_idle(ctx, job)
     if not is_idle and not _has_finished_newest_runs(ctx, job):
         return False
-    if not ctx.transaction.has_prefix(groups_prefix(job.team, job.job_id), db=ctx.tables.dead_groups):
+    if not _has_listed_runs(ctx, job):
         record_completion(ctx, job)
         (remove_idle_job if is_idle else remove_job)(ctx, job, is_completed=True)
     return True
+
+
+def _is_dismissed(ctx: ApplyContext, job: Job) -> bool:
+    """Return whether the job has finished and left the dead list, so that no success will end its failure."""
+    if _has_listed_runs(ctx, job) or first_unrecorded(ctx.transaction, ctx.tables, job) is not None:
+        return False
+    return not _is_backfilled(ctx, job) and _has_finished_newest_runs(ctx, job)
+
+
+def _has_listed_runs(ctx: ApplyContext, job: Job) -> bool:
+    return ctx.transaction.has_prefix(groups_prefix(job.team, job.job_id), db=ctx.tables.dead_groups)
 
 
 def _maybe_pause(ctx: ApplyContext, job: Job, failures_max: int, stats: JobStats) -> JobStats:

@@ -1177,7 +1177,10 @@ class JobStats(Record, frozen=True, kw_only=True):
     last_failure_run_id: str | None = None
     last_failure_ms: int | None = None
     failed_attempts: int = 0
-    """Failed attempts since the last successful run, including the last attempts of dead runs."""
+    """Failed attempts since the last successful run, including the last attempts of dead runs.
+
+    Zero again once a finished job's dead runs have all left the dead list.
+    """
     told_failing: bool = False
     """True if a failure notification was sent and no recovery notification has followed."""
     told_ms: dict[str, int] = msgspec.field(default_factory=dict)

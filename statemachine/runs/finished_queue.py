@@ -8,6 +8,7 @@ from statemachine.model.health import WAITING
 from statemachine.model.limits import LATE_THRESHOLD_MS
 from statemachine.model.records import FINAL_STATES, UNAVAILABLE, Job, RollupEntry, RollupKind, Run, RunKind, RunState
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.job_health import read_stats
 from statemachine.store.schedule_cursor import request_completion_check
 
 _GAVE_UP = ("misfire", "deadline", "node_unavailable")
@@ -74,8 +75,10 @@ def record_unavailable(ctx: ApplyContext, run: Run, error: str | None) -> None:
 
 
 def maybe_request_completion_check(ctx: ApplyContext, job: Job) -> None:
-    """Queue the auto-delete check for a job that a change left with no future ticks."""
-    if job.after_completion == "delete" and job.first_due_ms is None:
+    """Queue the check for a job that a change left with no future ticks, if it may be deleted or stop failing."""
+    if job.first_due_ms is not None:
+        return
+    if job.after_completion == "delete" or read_stats(ctx.transaction, ctx.tables, job.job_id).consecutive_failures:
         request_completion_check(ctx, job.job_id)
 
 

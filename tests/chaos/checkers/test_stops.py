@@ -44,6 +44,7 @@ INVALID: list[InvalidCase] = [
     ("quorum was lost only at first", CHECKER, history(at=during(10, 40, is_halted=True)), SILENT),
     ("slow disks excuse only a delay", CHECKER, history(at=during(0, 95, slow_commit_s=2.0)), SILENT),
     ("one-off never ran", CHECKER, history(schedule=None, run_at="2001-09-09T01:47:00+00:00"), SILENT),
+    ("dismissed, but has further ticks", CHECKER, history("dismiss_dead"), SILENT),
 ]
 VALID: list[ValidCase] = [
     ("late in time", CHECKER, history(at=during(30, 95, health={JOB: "late"}))),
@@ -58,6 +59,7 @@ VALID: list[ValidCase] = [
     ("deleted", CHECKER, history("delete")),
     ("within its threshold", CHECKER, history(notify=Notify(url="http://u", late_s=90))),
     ("no tick is due", CHECKER, history(schedule="@daily")),
+    ("dismissed one-off", CHECKER, history("dismiss_dead", schedule=None, run_at="2001-09-09T01:47:00+00:00")),
     ("finished", CHECKER, history(max_runs=4)),
 ]
 
