@@ -9,7 +9,7 @@ import msgspec
 from chaos.live.http import NodeHttp
 from chaos.workload.workload import Client
 from node.base.clock import rfc3339, unix_ms
-from node.interface.dead_runs import DeadFilter, DeadGroups
+from node.interface.dead_runs import CauseGroup, DeadFilter, DeadGroups
 from node.interface.explanations import Verdict
 from node.interface.jobs import JobChanged, JobCreated, JobDeleted, JobPage, JobView, ResumeFrom
 from node.interface.paging import Consistency, Page, Read
@@ -182,9 +182,10 @@ class _Runs(_Service):
 class _DeadRuns(_Service):
     async def groups(self, where: DeadFilter) -> DeadGroups:
         body, headers = await self._http.request("GET", "/v1/dead-run-groups")
-        items = [DeadGroup("", item["job_id"], "", 0, 0, 0, item["sample_run_id"], "") for item in body["items"]]
+        stored = [DeadGroup("", item["job_id"], "", 0, 0, 0, item["sample_run_id"], "") for item in body["items"]]
+        items = [CauseGroup("", "", 0, 1, 0, group) for group in stored]
         page = Page(items=items, next_cursor=None, read=_read(headers))
-        return DeadGroups(page=page, job_names={}, deleted_job_ids=frozenset(), tasks={}, total=0, as_of=body["as_of"])
+        return DeadGroups(page=page, job_names={}, deleted_job_ids=frozenset(), total=0, as_of=body["as_of"])
 
     async def dismiss(self, run_id: str) -> None:
         await self._http.request("POST", f"/v1/runs/{run_id}:dismiss", body={})

@@ -290,7 +290,7 @@ class Client:
     async def dismiss(self) -> None:
         """Dismiss the latest run of a group, or all dead runs of its job."""
         groups = await self._requests.repeat("list_dead", lambda scheduler: scheduler.dead_runs.groups(DeadFilter()))
-        own = [] if groups is None else [group for group in groups.page.items if group.job_id in self._jobs]
+        own = [] if groups is None else [one.latest for one in groups.page.items if one.latest.job_id in self._jobs]
         if not own:
             return
         group, as_of = self._dice.choice(own), groups.as_of

@@ -229,15 +229,14 @@ def dead_run_groups(groups: DeadGroups) -> Json:
         _fill(
             responses.DeadRunGroupResponse,
             group,
-            application=(target := groups.tasks.get(group.key)) and target.application,
-            task=target and target.task,
-            job_name=groups.job_names.get(group.job_id),
-            job_deleted=target is None and group.job_id in groups.deleted_job_ids,
+            job_id=group.latest.job_id,
+            job_name=groups.job_names.get(group.latest.job_id),
+            job_deleted=group.jobs == 1 and group.latest.job_id in groups.deleted_job_ids,
             count=group.runs,
             first_at=rfc3339(group.first_stamp // 1000),
-            last_at=rfc3339(group.last_stamp // 1000),
-            sample_run_id=group.run_id,
-            sample_error=group.error,
+            last_at=rfc3339(group.latest.last_stamp // 1000),
+            sample_run_id=group.latest.run_id,
+            sample_error=group.latest.error,
         )
         for group in groups.page.items
     ]

@@ -482,16 +482,17 @@ class RunPageResponse(PageResponse[RunResponse], frozen=True, kw_only=True):
 
 
 class DeadRunGroupResponse(ResponseBody, frozen=True, kw_only=True):
-    """The dead runs of one job, or of one task, that have the same cause."""
+    """The dead runs of one job, or of one team, that have the same cause. Its job is the one that failed last."""
 
-    application: Annotated[str | None, doc("The application, if the group is that of a task.")]
-    task: Annotated[str | None, doc("The task. The job is then the one that failed last.")]
+    application: Annotated[str | None, doc("The application, if all of the jobs have one task.")]
+    task: Annotated[str | None, doc("That task.")]
     job_id: JobId
     job_name: Annotated[str | None, doc("Name of the job.")]
-    job_deleted: Annotated[bool, doc("True if the job is deleted, so that its runs cannot be redriven.")]
+    job_deleted: Annotated[bool, doc("True if its only job is deleted, so that its runs cannot be redriven.")]
     team: Team
     cause: Annotated[str, doc("The kind of error, such as `HTTP 503`, `exit code 2` or `timeout`.")]
     count: Annotated[Count, doc("Number of runs.")]
+    jobs: Annotated[Count, doc("Number of jobs.")]
     first_at: Annotated[Instant, doc("Time at which the first run died.")]
     last_at: Annotated[Instant, doc("Time at which the last run died.")]
     sample_run_id: Annotated[str | None, doc("The last run. Null if it was archived and has since left the group.")]
@@ -502,7 +503,7 @@ class DeadRunGroupPageResponse(PageResponse[DeadRunGroupResponse], frozen=True, 
     """A page of groups of dead runs."""
 
     total_runs: Annotated[Count, doc("Number of runs in the groups of all pages.")]
-    as_of: Annotated[Count, doc("Marks the moment of this read. Send it to dismiss only the runs that were dead then.")]
+    as_of: Annotated[Count, doc("Marks the moment of this read. Send it to act only on the runs that were dead then.")]
 
 
 class HeartbeatResponse(ResponseBody, frozen=True, kw_only=True):

@@ -14,7 +14,7 @@ from httpapi.framework.parameters import IdempotencyKey, JobIdFilter, Paging, Te
 from httpapi.framework.respond import json_response, read_headers, run_page_response, run_response
 from httpapi.framework.routing import Routes
 from node.base.names import identifier_error
-from node.interface.dead_runs import DeadFilter
+from node.interface.dead_runs import DeadFilter, Grouping
 from node.interface.errors import FieldError, Invalid
 from node.interface.paging import Consistency
 from node.interface.responses import DismissedResponse, RedrivenResponse
@@ -24,13 +24,11 @@ from statemachine.model.limits import CAUSE_LENGTH_MAX, STAMP_MAX, TEAM_LENGTH_M
 
 route = Routes(tag="runs")
 
-CAUSE = parameters.text(
-    "cause", "Filter by the `cause` of a group. Requires `job_id` or `application`.", CAUSE_LENGTH_MAX
+CAUSE = parameters.text("cause", "Filter by the `cause` of a group.", CAUSE_LENGTH_MAX)
+BY = parameters.choice(
+    "by", "`job`: a group for each job and cause. `cause`: for each team and cause.", Grouping, default="job"
 )
-BY_TASK = parameters.boolean(
-    "by_task", "Merge the groups of each task's jobs by exception type, among the latest 10,000."
-)
-_AS_OF = "`as_of` from the list of groups. Runs that died after that list was read are not dismissed."
+_AS_OF = "`as_of` from the list of groups. Runs that died after that list was read are left alone."
 
 
 class BulkBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -38,7 +36,7 @@ class BulkBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     team: Annotated[str | None, doc("Select this team's dead runs.")] = None
     job_id: Annotated[str | None, doc("Select this job's dead runs.")] = None
-    cause: Annotated[str | None, doc("With `job_id` or `application`: select only the runs with this cause.")] = None
+    cause: Annotated[str | None, doc("Select only the runs with this cause.")] = None
     application: Annotated[str | None, doc("Select only the runs of this application's tasks.")] = None
     task: Annotated[str | None, doc("With `application`: select only the runs of this task.")] = None
     cursor: Annotated[str | None, doc("`next_cursor` from the previous response.")] = None
@@ -46,6 +44,8 @@ class BulkBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 class RedriveManyBody(BulkBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to redrive the dead runs of a team, a job, a group, an application or a task."""
+
+    as_of: Annotated[int | None, doc(_AS_OF)] = None
 
 
 class DismissManyBody(BulkBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -68,15 +68,22 @@ class DismissBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     errors=(404,),
 )
 async def list_groups(
-    api: Scheduler, team: TeamFilter, job_id: JobIdFilter, by_task: Annotated[bool | None, BY_TASK], page: Paging
+    api: Scheduler,
+    team: TeamFilter,
+    job_id: JobIdFilter,
+    cause: Annotated[str | None, CAUSE],
+    of_task: parameters.TaskFilter,
+    by: Annotated[Grouping | None, BY],
+    page: Paging,
 ) -> web.Response:
-    """List dead runs grouped by job and cause.
+    """List dead runs grouped by cause, for each job or across jobs.
 
-    The group with the latest failure is first, so a group that gains a run moves to the first page. Dismissed runs are
-    left out. For a job with `all_nodes`, the groups count node runs.
+    `by=cause` shows an incident as one group. Filter by its `team` and `cause` to list its jobs, or to list, redrive or
+    dismiss its runs. The group with the latest failure is first, so a group that gains a run moves to the first page.
+    Dismissed runs are left out. For a job with `all_nodes`, the groups count node runs.
     """
-    where = await _permitted(api, team, job_id, None, page["consistency"])
-    groups = await api.dead_runs.groups(where, by_task=bool(by_task), **page)
+    where = await _permitted(api, team, job_id, cause, page["consistency"])
+    groups = await api.dead_runs.groups(replace(where, **of_task), by=by or "job", **page)
     return json_response(render.dead_run_groups(groups), headers=read_headers(groups.page.read))
 
 
@@ -116,10 +123,11 @@ async def redrive_many(api: Scheduler, body: RedriveManyBody, _key: IdempotencyK
     """Redrive the dead runs of a team, a job, a group, an application or a task.
 
     Handles up to 1,000 runs, newest first, and leaves out dismissed runs. To continue, send the response's
-    `next_cursor` as `cursor`.
+    `next_cursor` as `cursor`. With `as_of`, the request is safe to retry.
     """
+    as_of = STAMP_MAX if body.as_of is None else _checked(body.as_of)
     where = asdict(await _selected(api, body))
-    return json_response(await api.runs.redrive_dead(**where, cursor=body.cursor))
+    return json_response(await api.runs.redrive_dead(**where, as_of=as_of, cursor=body.cursor))
 
 
 @route(
@@ -155,10 +163,15 @@ async def dismiss_many(api: Scheduler, body: DismissManyBody, _key: IdempotencyK
 
     To continue, send the response's `next_cursor` as `cursor`. The request is safe to retry.
     """
-    if not 0 <= body.as_of <= STAMP_MAX:
-        raise Invalid(errors=[FieldError(path="as_of", message="must be the as_of of GET /v1/dead-run-groups")])
+    as_of = _checked(body.as_of)
     where = await _selected(api, body)
-    return json_response(await api.dead_runs.dismiss_many(where, as_of=body.as_of, cursor=body.cursor))
+    return json_response(await api.dead_runs.dismiss_many(where, as_of=as_of, cursor=body.cursor))
+
+
+def _checked(as_of: int) -> int:
+    if not 0 <= as_of <= STAMP_MAX:
+        raise Invalid(errors=[FieldError(path="as_of", message="must be the as_of of GET /v1/dead-run-groups")])
+    return as_of
 
 
 async def _selected(api: Scheduler, body: BulkBody) -> DeadFilter:

@@ -1,23 +1,26 @@
 """The service of the dead list: group, list and dismiss dead runs."""
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import partial
 from itertools import islice
 from typing import Unpack
 
+from msgspec.structs import replace as replace_fields
+
 from node.archive.selection import FIRST, Newest, Selection, bound_at
-from node.interface.dead_runs import DeadFilter, DeadGroups
+from node.interface.dead_runs import CauseGroup, DeadFilter, DeadGroups, Grouping
 from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unavailable
 from node.interface.paging import Page, PageOptions, Read
 from node.interface.responses import DismissedResponse
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import SEARCH_S, decode_cursor, encode_cursor, in_turns, invalid_cursor, take_page
 from node.service.core.proposer import expect_ok, in_slices, later_part
+from node.service.dead_groups import CauseSummaries, is_selected, prefix_of, selected_groups
 from node.service.search.history import RunHistory, before_cursor, node_runs_of
-from node.service.tasks.dead_groups import groups_before, is_selected_by_task, merged_groups, task_target
-from statemachine.dead.causes import cause_of, dead_run_of, error_of, is_summary
-from statemachine.dead.index import GroupKey, groups_prefix
+from statemachine.dead.causes import cause_of, dead_run_of, is_summary
+from statemachine.dead.index import GroupKey
+from statemachine.model.limits import DISMISS_GROUPS_MAX, STAMP_MAX
 from statemachine.model.records import Run, RunState
 from statemachine.protocol.commands import GROUP_KEY_BYTES_MAX, AnyReply, DismissReply, DismissRun, DismissRuns
 from statemachine.queries.read_view import ReadView
@@ -26,7 +29,6 @@ DEAD = frozenset({RunState.DEAD})
 RANGES_MAX = 2_000
 """Slices read to narrow a search: about 5 ms. With more, listed runs are frequent enough to search without."""
 NODE_RUNS_PAGE = 500
-TASK_GROUPS_PAGE = 200
 DISMISS_S = 1.0
 """Time after which a bulk dismissal returns a cursor."""
 TRIES_MAX = 5
@@ -38,30 +40,36 @@ class DeadRuns(BaseService):
     def __init__(self, deps: Dependencies, *, history: RunHistory) -> None:
         super().__init__(deps)
         self._history = history
+        self._summaries = CauseSummaries(self._clock)
 
-    async def groups(self, where: DeadFilter, *, by_task: bool = False, **page: Unpack[PageOptions]) -> DeadGroups:
-        """List the groups by job and cause, last failure first. `by_task` merges those of each task's jobs."""
+    async def groups(self, where: DeadFilter, *, by: Grouping = "job", **page: Unpack[PageOptions]) -> DeadGroups:
+        """List the groups, last failure first."""
         listing = "dead run groups"
         index, after, limit = await self._reads.start_page(listing, page)
         before = None if after is None else _key_in_cursor(after)
         async with self._reads.scan_at(index) as (view, read):
-            where, dead, status = _with_team(view, where), view.dead_list, view.dead_list.status()
-            groups = list(islice(dead.groups(where.team, where.job_id, before), limit + 1))
-            tasks = {}
-            if by_task and where.job_id is None and any(task_target(view, group.job_id) for group in groups):
-                merged = await merged_groups(view, where.team)
-                groups, tasks = list(islice(groups_before(view, where.team, merged, before), limit + 1)), merged.targets
-            total = dead.count(where.team, where.job_id)
-            jobs = [job for job in map(view.job, {group.job_id for group in groups}) if job is not None]
-        cursor = encode_cursor(listing, groups[limit - 1].position.hex()) if len(groups) > limit else None
+            where, as_of = _with_team(view, where), view.dead_list.status().stamp
+            if by == "cause":
+                merged = await self._summaries.of(view, where)
+                groups = [group for group in merged if before is None or group.latest.position < before]
+                total = sum(group.runs for group in merged)
+            else:
+                groups = await _groups_of_jobs(view, where, before, limit + 1)
+                total = await self._count(view, where)
+            jobs = [job for job in map(view.job, {group.latest.job_id for group in groups[:limit]}) if job is not None]
+        cursor = encode_cursor(listing, groups[limit - 1].latest.position.hex()) if len(groups) > limit else None
         return DeadGroups(
             page=Page(items=groups[:limit], next_cursor=cursor, read=read),
             job_names={job.job_id: job.name for job in jobs},
             deleted_job_ids=frozenset(job.job_id for job in jobs if job.deleted_ms is not None),
-            tasks=tasks,
             total=total,
-            as_of=status.stamp,
+            as_of=as_of,
         )
+
+    async def _count(self, view: ReadView, where: DeadFilter) -> int:
+        if where.is_narrowed:
+            return sum(group.runs for group in await self._summaries.of(view, where))
+        return view.dead_list.count(where.team, where.job_id)
 
     async def list(self, where: DeadFilter, **page: Unpack[PageOptions]) -> Page[Run]:
         """List the runs, newest first."""
@@ -107,30 +115,17 @@ class DeadRuns(BaseService):
                 return runs
 
     async def dismiss_many(self, where: DeadFilter, *, as_of: int, cursor: str | None = None) -> DismissedResponse:
-        """Dismiss runs of a team, a job or a task that were dead at `as_of`, for a second or so. Idempotent."""
+        """Dismiss the selected runs that were dead at `as_of`, for a second or so. Idempotent."""
         with await self._reads.open() as (view, _):
             where = _with_team(view, where)
         if where.team is None:
             raise Invalid(errors=[FieldError(path="team", message="set team or job_id")])
         listing = f"dead runs of {where.job_id or where.team} to dismiss"
         start, dismissed = _key_in_cursor(decode_cursor(listing, cursor) or ""), 0
-        if where.application is not None:
-            dismissed, end = await self._dismiss_of_tasks(where, as_of, start)
-            return DismissedResponse(
-                dismissed=dismissed, next_cursor=(end and encode_cursor(listing, end.hex())) or None
-            )
         deadline_s = self._clock.monotonic() + DISMISS_S
         while True:
-            command = DismissRuns(
-                now_ms=self._clock.wall_ms(),
-                team=where.team,
-                job_id=where.job_id,
-                cause=where.cause,
-                as_of=as_of,
-                start=start,
-            )
             with later_part(is_later=dismissed > 0):
-                reply = _check(await self._proposer.propose(command))
+                reply = await self._dismiss_next(where, as_of, start)
             dismissed += reply.dismissed
             if reply.start is None:
                 return DismissedResponse(dismissed=dismissed, next_cursor=None)
@@ -138,30 +133,32 @@ class DeadRuns(BaseService):
             if self._clock.monotonic() >= deadline_s:
                 return DismissedResponse(dismissed=dismissed, next_cursor=encode_cursor(listing, start.hex()))
 
-    async def _dismiss_of_tasks(self, where: DeadFilter, as_of: int, start: bytes) -> tuple[int, bytes | None]:
-        """Dismiss the selected ones among the team's next few groups. Return their runs, and where to go on."""
+    async def _dismiss_next(self, where: DeadFilter, as_of: int, start: bytes) -> DismissReply:
+        """Dismiss as much as one command can, from the group `start` on."""
         assert where.team is not None
-        prefix = groups_prefix(where.team)
+        command = DismissRuns(now_ms=self._clock.wall_ms(), team=where.team, job_id=where.job_id, as_of=as_of)
+        if not where.is_narrowed:
+            return _check(await self._proposer.propose(replace_fields(command, start=start)))
+        prefix = prefix_of(where)
         with await self._reads.open() as (view, _):
-            keys = list(islice(view.dead_list.group_keys(prefix, start), TASK_GROUPS_PAGE + 1))
-            selected = [key for key in keys[:TASK_GROUPS_PAGE] if _is_group_selected(view, where, key)]
-        dismissed = await in_slices(partial(self._dismiss_group, as_of=as_of), selected)
-        return sum(dismissed), keys[-1].encode().removeprefix(prefix) if len(keys) > TASK_GROUPS_PAGE else None
-
-    async def _dismiss_group(self, key: GroupKey, *, as_of: int) -> int:
-        where = DeadFilter(job_id=key.job_id, cause=key.cause)
-        dismissed, cursor = 0, None
-        while True:
-            done = await self.dismiss_many(where, as_of=as_of, cursor=cursor)
-            dismissed, cursor = dismissed + done.dismissed, done.next_cursor
-            if cursor is None:
-                return dismissed
+            keys = list(islice(view.dead_list.group_keys(prefix, start), DISMISS_GROUPS_MAX + 1))
+            named = [key for key in keys[:DISMISS_GROUPS_MAX] if is_selected(view, where, key, as_of)]
+        following = keys[-1].encode().removeprefix(prefix) if len(keys) > DISMISS_GROUPS_MAX else None
+        if not named:
+            await asyncio.sleep(0)  # A long search must not hold the event loop.
+            return DismissReply(start=following)
+        groups = tuple((key.job_id, key.cause) for key in named)
+        reply = _check(await self._proposer.propose(replace_fields(command, cause=where.cause, groups=groups)))
+        return replace_fields(reply, start=reply.start or following)
 
 
-def _is_group_selected(view: ReadView, where: DeadFilter, key: GroupKey) -> bool:
-    last = view.dead_list.slice_before(key)
-    is_of_job = where.job_id in (None, key.job_id)
-    return is_of_job and last is not None and is_selected_by_task(view, where, key.job_id, key.cause, last.error)
+async def _groups_of_jobs(view: ReadView, where: DeadFilter, before: bytes | None, limit: int) -> list[CauseGroup]:
+    groups: list[CauseGroup] = []
+    async for group in selected_groups(view, where, view.dead_list.groups(where.team, where.job_id, before)):
+        groups.append(group)
+        if len(groups) == limit:
+            break
+    return groups
 
 
 def _with_team(view: ReadView, where: DeadFilter) -> DeadFilter:
@@ -169,8 +166,6 @@ def _with_team(view: ReadView, where: DeadFilter) -> DeadFilter:
     if where.task is not None and where.application is None:
         raise Invalid.of_field("task", "requires application")
     if where.job_id is None:
-        if where.cause is not None and where.application is None:
-            raise Invalid(errors=[FieldError(path="cause", message="requires job_id or application")])
         return where
     job = view.job(where.job_id)
     if job is None or where.team not in (None, job.team):
@@ -179,14 +174,18 @@ def _with_team(view: ReadView, where: DeadFilter) -> DeadFilter:
 
 
 async def listed_runs(
-    deps: Dependencies, history: RunHistory, where: DeadFilter, before_id: str, limit: int, index: int
+    deps: Dependencies,
+    history: RunHistory,
+    where: DeadFilter,
+    before_id: str,
+    limit: int,
+    index: int,
+    as_of: int = STAMP_MAX,
 ) -> tuple[Newest, Read]:
     """Return the newest listed runs before a run id. Times without any are skipped, so dismissed runs cost little."""
     with deps.reads.open_at(index) as (view, read):
         where = _with_team(view, where)
-        cause = where.cause if where.application is None else None  # An exception type is no cause in the index.
-        prefix = b"" if where.team is None else groups_prefix(where.team, where.job_id, cause)
-        due_ranges = view.dead_list.due_ranges(prefix, RANGES_MAX)
+        due_ranges = view.dead_list.due_ranges(prefix_of(where), RANGES_MAX)
     ranges = [(FIRST, before_id)]
     if due_ranges is not None:
         ranges = [(bound_at(from_ms), bound_at(until_ms + 1)) for from_ms, until_ms in due_ranges]
@@ -196,7 +195,7 @@ async def listed_runs(
     while cut_at is not None and len(runs) < limit and deps.clock.monotonic() < deadline_s:
         (found, cut_at), _ = await history.newest(replace(selection, before_id=cut_at), limit, index)
         async with deps.reads.scan_at(index) as (view, _):
-            runs += [run async for run in in_turns(found) if _is_selected(view, where, run)]
+            runs += [run async for run in in_turns(found) if _is_selected(view, where, run, as_of)]
         runs, is_full = take_page(runs, limit)
         if is_full:
             return Newest(runs, runs[-1].run_id), read
@@ -204,12 +203,10 @@ async def listed_runs(
     return Newest(runs, cut_at), read
 
 
-def _is_selected(view: ReadView, where: DeadFilter, run: Run) -> bool:
-    if not view.dead_list.is_listed(run):
-        return False
-    if where.application is None:
-        return where.cause in (None, cause_of(run))
-    return is_selected_by_task(view, where, run.job_id, cause_of(run), error_of(run))
+def _is_selected(view: ReadView, where: DeadFilter, run: Run, as_of: int) -> bool:
+    """Return whether a run is listed and its group is selected, so that an action takes what the group counts."""
+    key = GroupKey(run.team, run.job_id, cause_of(run))
+    return view.dead_list.is_listed(run, as_of) and is_selected(view, where, key, as_of)
 
 
 def _next_end(ranges: list[tuple[str, str]], before_id: str) -> str | None:

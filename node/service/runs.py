@@ -7,6 +7,7 @@ from contextlib import (
     suppress,
 )
 from dataclasses import replace
+from functools import partial
 from io import BytesIO
 from typing import Unpack
 
@@ -30,7 +31,7 @@ from node.service.core.proposer import expect_ok, in_slices, read_after_commit
 from node.service.dead_runs import DEAD, listed_runs
 from node.service.search.history import RunHistory, before_cursor, node_runs_of
 from raftlog.base.interface import Lane
-from statemachine.model.limits import INT_MAX
+from statemachine.model.limits import INT_MAX, STAMP_MAX
 from statemachine.model.records import (
     FINAL_STATES,
     AttemptOutcome,
@@ -210,9 +211,10 @@ class Runs(BaseService):
         cause: str | None = None,
         application: str | None = None,
         task: str | None = None,
+        as_of: int = STAMP_MAX,
         cursor: str | None = None,
     ) -> RedrivenResponse:
-        """Redrive up to 1,000 runs of the dead list, newest first. Skip and count those that are rejected."""
+        """Redrive up to 1,000 listed runs that were dead at `as_of`, newest first. Count those that are rejected."""
         if (team is None) == (job_id is None):
             raise Invalid(errors=[FieldError(path="team", message="set exactly one of team and job_id")])
         listing = f"dead runs of {job_id or team} to redrive"
@@ -220,12 +222,12 @@ class Runs(BaseService):
         before_id = before_cursor(Selection(), decode_cursor(listing, cursor)).before_id
 
         async def read() -> Newest:
-            return (await listed_runs(self._deps, self._history, where, before_id, REDRIVE_MAX, 0))[0]
+            return (await listed_runs(self._deps, self._history, where, before_id, REDRIVE_MAX, 0, as_of))[0]
 
         dead, cut_at = await self._restore(read)
         for run in {parent_id_of(run.run_id): run for run in dead if run.kind is RunKind.NODE}.values():
             await self._restore_relatives(run)
-        replies = await in_slices(self._propose_redrive, [run.run_id for run in dead])
+        replies = await in_slices(partial(self._propose_redrive, as_of=as_of), [run.run_id for run in dead])
         redriven = sum(reply.code == "ok" for reply in replies)
         next_cursor = encode_cursor(listing, cut_at)
         return RedrivenResponse(
@@ -260,8 +262,8 @@ class Runs(BaseService):
                 return found
         raise Unavailable("The history archive kept changing during the redrive. Nothing was redriven; retry.")
 
-    async def _propose_redrive(self, run_id: str) -> AnyReply:
-        return await self._proposer.propose(Redrive(now_ms=self._clock.wall_ms(), run_id=run_id))
+    async def _propose_redrive(self, run_id: str, as_of: int | None = None) -> AnyReply:
+        return await self._proposer.propose(Redrive(now_ms=self._clock.wall_ms(), run_id=run_id, as_of=as_of))
 
     # --- Reports from targets. Secrets are masked before anything is replicated or stored.
 

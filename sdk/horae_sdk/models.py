@@ -751,24 +751,26 @@ class ContainerTarget(TypedDict):
 
 
 class DeadRunGroupResponse(TypedDict):
-    """The dead runs of one job, or of one task, that have the same cause."""
+    """The dead runs of one job, or of one team, that have the same cause. Its job is the one that failed last."""
 
     application: str | None
-    """The application, if the group is that of a task."""
+    """The application, if all of the jobs have one task."""
     task: str | None
-    """The task. The job is then the one that failed last."""
+    """That task."""
     job_id: str
     """Job ID."""
     job_name: str | None
     """Name of the job."""
     job_deleted: bool
-    """True if the job is deleted, so that its runs cannot be redriven."""
+    """True if its only job is deleted, so that its runs cannot be redriven."""
     team: str
     """Owning team."""
     cause: str
     """The kind of error, such as `HTTP 503`, `exit code 2` or `timeout`."""
     count: int
     """Number of runs."""
+    jobs: int
+    """Number of jobs."""
     first_at: str
     """Time at which the first run died."""
     last_at: str
@@ -789,7 +791,7 @@ class DeadRunGroupPageResponse(TypedDict):
     total_runs: int
     """Number of runs in the groups of all pages."""
     as_of: int
-    """Marks the moment of this read. Send it to dismiss only the runs that were dead then."""
+    """Marks the moment of this read. Send it to act only on the runs that were dead then."""
 
 
 class DeletedJobResponse(TypedDict):

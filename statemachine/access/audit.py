@@ -216,7 +216,7 @@ def _job(ctx: ApplyContext, job_id: str, *, name: str | None = None, team: str |
 
 def _dead_runs(ctx: ApplyContext, command: c.DismissRuns) -> _Subject:
     if command.job_id is None:
-        return _Subject(command.team, team=command.team)
+        return _Subject(command.team, command.cause, command.team)
     name = ": ".join(filter(None, (_job(ctx, command.job_id).name, command.cause)))
     return _Subject(command.job_id, name or None, command.team)
 

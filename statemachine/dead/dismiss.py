@@ -5,7 +5,7 @@ from itertools import chain, islice, takewhile
 
 from statemachine.dead.causes import dead_run_of
 from statemachine.dead.changes import dead_list, remove, remove_through
-from statemachine.dead.index import DeadList, dismissal_key, groups_prefix
+from statemachine.dead.index import DeadList, GroupKey, dismissal_key, groups_prefix
 from statemachine.model.limits import DISMISS_COST_MAX, DISMISS_GROUP_COST
 from statemachine.model.records import Job, RunState
 from statemachine.protocol.commands import DismissReply, DismissRun, DismissRuns, PlainReply, Reply
@@ -34,9 +34,13 @@ def dismiss_run(ctx: ApplyContext, command: DismissRun) -> Reply:
 
 def dismiss_runs(ctx: ApplyContext, command: DismissRuns) -> Reply:
     """Remove the oldest slices of the selected groups, within DISMISS_COST_MAX."""
-    prefix = groups_prefix(command.team, command.job_id, command.cause)
+    prefix = groups_prefix(command.team, command.job_id, None if command.groups else command.cause)
     budget, runs = DISMISS_COST_MAX, 0
-    for group in list(islice(dead_list(ctx).group_keys(prefix, command.start), budget // DISMISS_GROUP_COST + 1)):
+    named = [GroupKey(command.team, job_id, cause) for job_id, cause in command.groups]
+    stored = islice(dead_list(ctx).group_keys(prefix, command.start), budget // DISMISS_GROUP_COST + 1)
+    for group in named or list(stored):
+        if not ctx.transaction.has_prefix(group.encode(), db=ctx.tables.dead_groups):
+            continue  # The keys of slices have no team, so another team's job would otherwise lose them.
         removed = remove_through(ctx, group, command.as_of, budget)
         runs += sum(item.count for item in removed)
         budget -= len(removed) + DISMISS_GROUP_COST

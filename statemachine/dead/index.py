@@ -12,7 +12,7 @@ from struct import Struct
 from typing import NamedTuple
 
 from statemachine.dead.causes import dead_run_of, is_summary
-from statemachine.model.limits import TEAM_LENGTH_MAX
+from statemachine.model.limits import STAMP_MAX, TEAM_LENGTH_MAX
 from statemachine.model.records import DeadRun, Record, Run, RunState
 from statemachine.protocol.codec import decoder_of
 from statemachine.store.checksums import Transaction
@@ -128,9 +128,17 @@ class DeadList(TableReader):
         value = self._transaction.get(team_prefix(team or ""), db=self._tables.dead_list_counts)
         return 0 if value is None else int(U64.unpack(value)[0])
 
-    def is_listed(self, run: Run) -> bool:
-        """Return whether a run of either tier is in the dead list."""
-        return run.state is RunState.DEAD and not is_summary(run) and self.slice_of(dead_run_of(run)) is not None
+    def revision(self, team: str | None) -> tuple[int, int]:
+        """Return a value that differs whenever the listed runs do: the last stamp and the number of runs."""
+        latest = next(self.groups(team, None, None), None)
+        return 0 if latest is None else latest.last_stamp, self.count(team)
+
+    def is_listed(self, run: Run, as_of: int = STAMP_MAX) -> bool:
+        """Return whether a run of either tier is in the dead list, and died no later than the stamp `as_of`."""
+        if run.state is not RunState.DEAD or is_summary(run):
+            return False
+        dead = dead_run_of(run)
+        return dead.stamp <= as_of and self.slice_of(dead) is not None
 
     def slice_of(self, run: DeadRun) -> DeadSlice | None:
         """Return the slice that counts a run, if any."""
@@ -169,12 +177,20 @@ class DeadList(TableReader):
             yield self._group_at(cursor.key()[len(prefix) :])
             found = cursor.prev()
 
+    def unordered_groups(self, prefix: bytes) -> Iterator[DeadGroup]:
+        """Yield the groups with a `groups_prefix`, with fewer reads than `groups`."""
+        rows = self._transaction.rows(prefix, db=self._tables.dead_groups)
+        return (self._group(key, value) for key, value in rows)
+
     def _group_at(self, position: bytes) -> DeadGroup:
-        key = GroupKey.decode(position[U64.size :])
-        last = self.slice_before(key)
-        assert last is not None, "a listed group has a slice"
-        runs, _ = GROUP_ROW.unpack(self._transaction.get(key.encode(), db=self._tables.dead_groups))
-        return DeadGroup(*key, runs, next(self.slices(key)).first, last.last, last.run_id, last.error)
+        key = position[U64.size :]
+        return self._group(key, self._transaction.get(key, db=self._tables.dead_groups))
+
+    def _group(self, row_key: bytes, value: bytes) -> DeadGroup:
+        key, (runs, stamp) = GroupKey.decode(row_key), GROUP_ROW.unpack(value)
+        last = decode_slice(self._transaction.get(key.slice_key(stamp), db=self._tables.dead_slices))
+        first = last if last.count == runs else next(self.slices(key))
+        return DeadGroup(*key, runs, first.first, last.last, last.run_id, last.error)
 
     def due_ranges(self, prefix: bytes, limit: int) -> list[tuple[int, int]] | None:
         """Return inclusive ranges that hold the due times of all listed runs with a `groups_prefix`.

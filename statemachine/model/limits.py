@@ -303,6 +303,8 @@ DISMISS_COST_MAX = 2048
 """Slices of the dead list deleted per DismissRuns: about 10 ms."""
 DISMISS_GROUP_COST = 16
 """The work of updating one group, in slices."""
+DISMISS_GROUPS_MAX = 100
+"""Groups that one DismissRuns can name."""
 ARCHIVE_AFTER_MS = 2 * CLOCK_SKEW_MAX_MS
 """Minimum age of an archived run. By then, a repeat of the RunNow that created it is rejected as `clock_off`."""
 SHELVED_ROWS_MAX = 16

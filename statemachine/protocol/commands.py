@@ -24,6 +24,7 @@ from statemachine.model.limits import (
     DECLARED_TASKS_MAX,
     DETAIL_LENGTH_MAX,
     DIGEST_BYTES_MAX,
+    DISMISS_GROUPS_MAX,
     GROUP_NAME_LENGTH_MAX,
     HISTORY_FILES_REMOVED_MAX,
     HOLDER_LENGTH_MAX,
@@ -499,6 +500,8 @@ class Redrive(Command, frozen=True, kw_only=True, tag="redrive"):
     """
 
     run_id: RunId
+    as_of: Annotated[Stamp | None, OMIT_DEFAULT] = None
+    """Reply `illegal_state` unless the run is in the dead list, and has been since this stamp."""
 
 
 class DismissRun(Command, frozen=True, kw_only=True, tag="dismiss_run"):
@@ -520,6 +523,8 @@ class DismissRuns(Command, frozen=True, kw_only=True, tag="dismiss_runs"):
     as_of: Stamp
     start: Annotated[bytes, Meta(max_length=GROUP_KEY_BYTES_MAX)] = b""
     """The `start` of the previous reply."""
+    groups: Annotated[tuple[tuple[JobId, Cause], ...], Meta(max_length=DISMISS_GROUPS_MAX), OMIT_DEFAULT] = ()
+    """Only these groups of the team, in key order. `job_id` and `cause` then merely describe them for the audit log."""
 
 
 class DismissReply(Reply, frozen=True, kw_only=True, tag="dismiss"):

@@ -9,6 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from statemachine.access.grants import missing_grant
+from statemachine.dead.changes import dead_list
 from statemachine.model.records import FanOut, Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import PlainReply, Redrive, Reply
@@ -23,6 +24,8 @@ from statemachine.store.keys import overlap_scope, parent_id_of
 
 PARENT_ENDED = "parent_ended"
 """The detail of the reply for a node run whose parent was cancelled or is no longer stored."""
+NOT_CONFIRMED = "not_confirmed"
+"""The detail of the reply for a run that has died or was dismissed after `as_of`."""
 MOVED = "moved"
 """The detail of the reply for the run of a one-off job that has since been given another time."""
 
@@ -42,6 +45,8 @@ def redrive(ctx: ApplyContext, command: Redrive) -> Reply:
         return PlainReply(code="unknown_run")
     if run.state is not RunState.DEAD:
         return PlainReply(code="illegal_state", detail=run.state.value)
+    if command.as_of is not None and not dead_list(ctx).is_listed(run, command.as_of):
+        return PlainReply(code="illegal_state", detail=NOT_CONFIRMED)
     job = ctx.job(run.job_id)
     if job is None:
         return PlainReply(code="unknown_job")

@@ -2,10 +2,12 @@
 
 import sys
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 import click
 
+from horae.cli.run.dead_bulk import act_on_all, confirmed_runs
+from horae.cli.run.dead_table import group_table
 from horae.cli.support.api import CommandFailed, call, client_options, find_job_id
 from horae.cli.support.completers import complete_applications, complete_dead_runs, complete_jobs
 from horae.cli.support.options import optional_job_argument
@@ -14,15 +16,12 @@ from horae.cli.support.output import (
     Json,
     combined,
     fields,
-    fitted_table,
     progress,
     show,
 )
-from horae.cli.support.paging import LIMIT_DEFAULT, LIMIT_MAX, page_options, with_page_hint
+from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.tasks import find_task
-from horae.cli.support.times import format_relative
 from horae.cli.support.watch import show_or_watch, watch_option
-from node.base.wording import plural
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient
@@ -32,9 +31,7 @@ def _selection_options[Command: Callable[..., Any]](verb: str) -> Callable[[Comm
     return combined(
         click.argument("run_ids", metavar="[RUN_ID]...", nargs=-1, shell_complete=complete_dead_runs),
         click.option("--job", shell_complete=complete_jobs, help=f"{verb} all dead runs of this job (name or ID)."),
-        click.option(
-            "--cause", help="With --job or --application, only the runs with this cause, as `run dead` shows it."
-        ),
+        click.option("--cause", help="With another filter, only the runs with this cause, as `run dead` shows it."),
         click.option(
             "--application",
             shell_complete=complete_applications,
@@ -44,6 +41,7 @@ def _selection_options[Command: Callable[..., Any]](verb: str) -> Callable[[Comm
         click.option(
             "--team", help=f"{verb} all dead runs of this team. With --job or --application, selects its team."
         ),
+        click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation."),
     )
 
 
@@ -52,6 +50,10 @@ def _selection_options[Command: Callable[..., Any]](verb: str) -> Callable[[Comm
 @click.option("--team", help="Show only this team's dead runs. With JOB, selects the job's team.")
 @click.option("--application", shell_complete=complete_applications, help="Show only this application's tasks.")
 @click.option("--task", help="With --application, only this task.")
+@click.option("--cause", help="Show only the runs with this cause.")
+@click.option(
+    "--by", type=click.Choice(["cause", "job"]), default="cause", help="One row for each cause, or each job and cause."
+)
 @page_options(has_all=False)
 @watch_option
 @client_options
@@ -63,10 +65,12 @@ def dead(
     team: str | None,
     application: str | None,
     task: str | None,
+    cause: str | None,
+    by: Literal["cause", "job"],
     limit: int,
     cursor: str | None,
 ) -> None:
-    """List dead runs, grouped by job and cause, or by task and exception type.
+    """List dead runs, grouped by team and cause. A task's cause is its exception type.
 
     The latest failure is first. Runs leave this list when they are redriven or dismissed. With JOB, the first
     failure and the ID of the last run are shown too.
@@ -74,7 +78,7 @@ def dead(
     \b
     Examples:
       horae run dead
-      horae run dead --team billing
+      horae run dead --team billing --cause 'HTTP 503' --by job
       horae run dead nightly-report
       horae run dead --application shop --task remind
     """
@@ -82,16 +86,14 @@ def dead(
         raise click.UsageError("--task requires --application.")
 
     async def work(client: AsyncClient) -> Json:
-        if application is not None:
-            return await _selected_groups(client, await _scope(client, job, team, application, task), None)
-        return await client.dead_run_groups(**await _scope(client, job, team), by_task=True, limit=limit, cursor=cursor)
+        scope = await _scope(client, job, team, application, task)
+        return await client.dead_run_groups(**scope, cause=cause, by=by, limit=limit, cursor=cursor)
 
     show_or_watch(server, work, output, lambda page: _groups(page, of_job=job is not None), watch=watch)
 
 
 @click.command()
 @_selection_options("Dismiss")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_options
 def dismiss(
     server: str,
@@ -112,7 +114,7 @@ def dismiss(
     \b
     Examples:
       horae run dismiss 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6
-      horae run dismiss --job nightly-report --cause 'HTTP 503'
+      horae run dismiss --team billing --cause 'HTTP 503'
       horae run dismiss --team billing --yes
     """
     _check_selection(run_ids, cause, task, job=job, team=team, application=application)
@@ -123,18 +125,8 @@ def dismiss(
         if run_ids:
             return {"dismissed": await _one_by_one("dismissing", run_ids, client.dismiss_run)}
         scope = await _scope(client, job, team, application, task)
-        page = await _selected_groups(client, scope, cause)
-        if page["total_runs"] and not yes:
-            click.echo(_group_table(page["items"]), err=True)
-            click.confirm(f"Dismiss {plural(page['total_runs'], 'dead run')}?", abort=True, err=True)
-        dismissed, cursor = 0, None
-        with progress("dismissing", page["total_runs"], min_total=PROGRESS_MIN_ITEMS) as advance:
-            while True:
-                done = await client.dismiss_dead(**scope, cause=cause, as_of=page["as_of"], cursor=cursor)
-                dismissed += done["dismissed"]
-                advance(done["dismissed"])
-                if (cursor := done["next_cursor"]) is None:
-                    return {"dismissed": dismissed}
+        runs = await confirmed_runs(client, scope, cause, question=None if yes else "Dismiss")
+        return await act_on_all(client.dismiss_dead, runs, "dismissing", ("dismissed",))
 
     show(call(server, work), output, lambda done: f"{done['dismissed']} dismissed")
 
@@ -151,17 +143,19 @@ def redrive(
     team: str | None,
     application: str | None,
     task: str | None,
+    yes: bool,
 ) -> None:
     """Retry dead (permanently failed) runs using the job's current definition.
 
-    Filters also retry runs whose result was lost (reason `lost`), which may repeat work that was already done.
-    They leave out dismissed runs. Exits with 1 if any run cannot be retried.
+    In a terminal, a filter shows the runs and asks for confirmation. It leaves out dismissed runs, and those that die
+    later. It includes runs whose result was lost, which may repeat work that was already done.
+    Exits with 1 if any run cannot be retried.
 
     \b
     Examples:
       horae run redrive 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6
       horae run redrive --job nightly-report
-      horae run redrive --job nightly-report --cause 'HTTP 503'
+      horae run redrive --team billing --cause 'HTTP 503'
       horae run redrive --team billing
       horae run redrive --application shop --task remind --cause TimeoutError
     """
@@ -172,9 +166,10 @@ def redrive(
             redriven = await _one_by_one("redriving", run_ids, client.redrive_run)
             return {"redriven": redriven, "refused": 0, "remaining": False}
         scope = await _scope(client, job, team, application, task)
-        if cause is not None:
-            await _selected_groups(client, scope, cause)
-        return await _redrive_all(client, scope, cause)
+        question = "Redrive" if sys.stdin.isatty() and not yes else None
+        runs = await confirmed_runs(client, scope, cause, question=question)
+        sums = await act_on_all(client.redrive_dead, runs, "redriving", ("redriven", "refused"))
+        return {**sums, "remaining": False}
 
     done = call(server, work)
     show(done, output, _redriven)
@@ -185,8 +180,8 @@ def redrive(
 def _check_selection(run_ids: tuple[str, ...], cause: str | None, task: str | None, **filters: str | None) -> None:
     if task is not None and filters["application"] is None:
         raise click.UsageError("--task requires --application.")
-    if cause is not None and filters["job"] is None and filters["application"] is None:
-        raise click.UsageError("--cause requires --job or --application.")
+    if cause is not None and all(value is None for value in filters.values()):
+        raise click.UsageError("--cause requires --team, --job or --application.")
     if bool(run_ids) == any(value is not None for value in filters.values()):
         flags = ", ".join(f"--{name}" for name in filters)
         raise click.UsageError(f"Specify either run IDs or a filter ({flags}){', but not both' * bool(run_ids)}.")
@@ -212,24 +207,6 @@ async def _scope(
     return ({"team": team} if job is None else {"job_id": await find_job_id(client, job, team)}) | of_task
 
 
-async def _selected_groups(client: AsyncClient, scope: Json, cause: str | None) -> Json:
-    """Return the first page of the selected groups. Fail for a cause that none of them has."""
-    of_task = {name: scope[name] for name in ("application", "task") if scope.get(name)}
-    limit = LIMIT_MAX if cause is not None or of_task else LIMIT_DEFAULT
-    page: Json = await client.dead_run_groups(
-        team=scope.get("team"), job_id=scope.get("job_id"), by_task=True, limit=limit
-    )
-    if cause is None and not of_task:
-        return page
-    groups = [group for group in page["items"] if of_task.items() <= group.items()]
-    items = [group for group in groups if cause in (None, group["cause"])]
-    if groups and not items:
-        causes = ", ".join(f"'{group['cause']}'" for group in groups)
-        subject = "task" if of_task else "job"
-        raise CommandFailed(f"The {subject} has no dead runs with the cause '{cause}'. Its causes are {causes}.")
-    return {**page, "items": items, "total_runs": sum(group["count"] for group in items)}
-
-
 def _groups(page: Json, *, of_job: bool) -> str:
     if not page["items"]:
         return "No dead runs."
@@ -237,50 +214,8 @@ def _groups(page: Json, *, of_job: bool) -> str:
         names = ("cause", "count", "first_at", "last_at", "sample_error", "sample_run_id")
         text = "\n\n".join(fields([(name, group[name]) for name in names]) for group in page["items"])
     else:
-        text = _group_table(page["items"])
+        text = group_table(page["items"])
     return with_page_hint(text, page, has_all=False)
-
-
-def _group_table(groups: list[Json]) -> str:
-    def job(group: Json) -> str:
-        if group["task"] is not None:
-            return f"{group['application']}.{group['task']}"
-        return str(group["job_id"] if group["job_deleted"] else group["job_name"])
-
-    def error(group: Json) -> str | None:
-        deleted = f"(deleted job {group['job_name']})" if group["job_deleted"] else None
-        return " ".join(filter(None, (deleted, group["sample_error"]))) or None
-
-    rows = [
-        (
-            job(group),
-            group["team"],
-            group["cause"],
-            group["count"],
-            format_relative(group["last_at"]),
-            error(group),
-        )
-        for group in groups
-    ]
-    return fitted_table(
-        ("JOB OR TASK" if any(group["task"] for group in groups) else "JOB", "TEAM", "CAUSE", "RUNS", "LAST", "ERROR"),
-        rows,
-    )
-
-
-async def _redrive_all(client: AsyncClient, scope: Json, cause: str | None) -> Json:
-    """Redrive dead runs page by page, newest first, visiting each run once."""
-    redriven = rejected = 0
-    cursor: str | None = None
-    with progress("redriving", None) as advance:
-        while True:
-            done = await client.redrive_dead(**scope, cause=cause, cursor=cursor)
-            redriven += done["redriven"]
-            rejected += done["refused"]
-            advance(done["redriven"])
-            cursor = done.get("next_cursor")
-            if cursor is None:
-                return {"redriven": redriven, "refused": rejected, "remaining": False}
 
 
 def _redriven(done: Json) -> str:

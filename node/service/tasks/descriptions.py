@@ -5,10 +5,11 @@ from collections.abc import Mapping
 from itertools import islice
 
 from node.base.clock import rfc3339
+from node.interface.dead_runs import DeadFilter
 from node.interface.tasks import DeadCauseResponse, TaskFailureResponse, TaskResponse, UnhealthyTaskResponse
 from node.policy.task_summary import health_of_task, rates_per_minute
 from node.service.core.paging import in_turns
-from node.service.tasks.dead_groups import merged_groups
+from node.service.dead_groups import selected_groups
 from statemachine.model.health import Health
 from statemachine.model.targets import TaskTarget
 from statemachine.model.tasks import Task, is_call
@@ -24,12 +25,18 @@ DeadByTask = Mapping[tuple[str, str], list[DeadCauseResponse]]
 
 
 async def dead_by_task(view: ReadView, team: str) -> DeadByTask:
-    merged = await merged_groups(view, team)
+    runs: Counter[tuple[str, str, str]] = Counter()
+    samples: dict[tuple[str, str, str], str | None] = {}
+    latest = islice(view.dead_list.groups(team, None, None), UNHEALTHY_READ_MAX)
+    async for group in selected_groups(view, DeadFilter(), latest):
+        if group.application is not None and group.task is not None:
+            key = group.application, group.task, group.cause
+            runs[key] += group.runs
+            samples.setdefault(key, group.latest.run_id)
     found: defaultdict[tuple[str, str], list[DeadCauseResponse]] = defaultdict(list)
-    for group in sorted(merged.groups, key=lambda one: -one.runs):
-        if target := merged.targets.get(group.key):
-            cause = DeadCauseResponse(cause=group.cause, runs=group.runs, sample_run_id=group.run_id)
-            found[target.application, target.task].append(cause)
+    for (application, task, cause), count in runs.most_common():
+        sample_run_id = samples[application, task, cause]
+        found[application, task].append(DeadCauseResponse(cause=cause, runs=count, sample_run_id=sample_run_id))
     return found
 
 

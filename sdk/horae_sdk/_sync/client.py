@@ -492,20 +492,26 @@ class Client:
         *,
         team: str | None = None,
         job_id: str | None = None,
-        by_task: bool | None = None,
+        cause: str | None = None,
+        application: str | None = None,
+        task: str | None = None,
+        by: Literal["job", "cause"] | None = None,
         limit: int | None = None,
         cursor: str | None = None,
         consistency: Consistency | None = None,
     ) -> models.DeadRunGroupPageResponse:
         """Return a page of dead runs grouped by job and cause, latest failure first, with `total_runs` and `as_of`.
 
-        `by_task` merges the groups of each task's jobs by exception type.
+        `by="cause"` merges the groups of each team's jobs, so that an incident is one group.
         """
         return self._get(
             "/v1/dead-run-groups",
             team=team,
             job_id=job_id,
-            by_task=by_task,
+            cause=cause,
+            application=application,
+            task=task,
+            by=by,
             limit=limit,
             cursor=cursor,
             consistency=consistency,
@@ -521,7 +527,7 @@ class Client:
         cursor: str | None = None,
         consistency: Consistency | None = None,
     ) -> models.RunPageResponse:
-        """Return a page of dead runs that have not been dismissed, newest first. `cause` requires `job_id`."""
+        """Return a page of dead runs that have not been dismissed, newest first."""
         return self._get(
             "/v1/dead-runs", team=team, job_id=job_id, cause=cause, limit=limit, cursor=cursor, consistency=consistency
         )
@@ -562,12 +568,17 @@ class Client:
         cause: str | None = None,
         application: str | None = None,
         task: str | None = None,
+        as_of: int | None = None,
         cursor: str | None = None,
     ) -> models.RedrivenResponse:
         """Redrive up to 1,000 dead runs of a team, a job, a group, an application or a task. Return `redriven`,
         `refused`, `remaining` and `next_cursor`.
+
+        `as_of` comes from `dead_run_groups`. Runs that died after that call are not redriven.
         """
-        body = without_none(team=team, job_id=job_id, cause=cause, application=application, task=task, cursor=cursor)
+        body = without_none(
+            as_of=as_of, team=team, job_id=job_id, cause=cause, application=application, task=task, cursor=cursor
+        )
         return self._json("POST", "/v1/runs:redrive", body=body)
 
     def complete_run(

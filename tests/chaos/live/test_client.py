@@ -16,6 +16,6 @@ async def test_dead_runs_are_listed_and_dismissed() -> None:
             dead = HttpScheduler(session, f"http://{server.host}:{server.port}").dead_runs
             await dead.dismiss(runs[1])
             groups = await dead.groups(DeadFilter())
-            assert [(group.job_id, group.run_id) for group in groups.page.items] == [(job_id, runs[0])]
+            assert [(one.latest.job_id, one.latest.run_id) for one in groups.page.items] == [(job_id, runs[0])]
             await dead.dismiss_many(DeadFilter(job_id=job_id), as_of=groups.as_of)
             assert not (await dead.groups(DeadFilter())).page.items

@@ -133,3 +133,20 @@ def test_deleted_job_outlives_its_groups(cluster: Cluster) -> None:
     for has_job in (True, False):
         cluster.prune(RetentionRule(after_ms=LATER_MS, runs=None))
         assert (bool(cluster.driver.table("job_archive")), cluster.groups()) == (has_job, [])
+
+
+def test_revision_changes_with_the_listed_runs_of_its_team(driver: Driver) -> None:
+    def revision() -> tuple[int, int]:
+        with driver.read_view() as view:
+            assert sorted(view.dead_list.unordered_groups(b"")) == sorted(view.dead_list.groups(None, None, None))
+            return view.dead_list.revision("t")
+
+    cluster = Cluster(driver)
+    empty = revision()
+    first = cluster.die("A")
+    before = revision()
+    cluster.die("C")
+    assert revision() == before != empty
+    cluster.dismiss(first)
+    cluster.die("B")
+    assert revision() not in (empty, before)

@@ -110,7 +110,7 @@ def test_dead_runs_are_grouped_by_exception_type(horae: Horae, server: Server) -
     def groups() -> list[list[str]]:
         return [line.split()[:4] for line in lines(horae, "run", "dead")[1:]]
 
-    assert groups() == [["shop.remind", "default", "TimeoutError", "1"], ["shop.remind", "default", "KeyError", "2"]]
+    assert groups() == [["shop.remind.2", "default", "TimeoutError", "1"], ["shop.remind", "default", "KeyError", "2"]]
     assert lines(horae, "task", "show", "shop", "remind")[-2].startswith("KeyError 2 ")
     assert len(lines(horae, "run", "dead", "--application", "shop", "--task", "remind")) == 3
     horae("run", "dismiss", "--application", "shop", "--cause", "KeyErorr", "--yes", exit_code=1)

@@ -128,7 +128,7 @@ async def test_dismissing_a_parent_dismisses_its_node_runs(backend: Backend, api
         ({"team": "a"}, "as_of"),
         ({"team": "a", "as_of": -1}, "as_of"),
         ({"as_of": 1}, "team"),
-        ({"team": "a", "cause": "timeout", "as_of": 1}, "cause"),
+        ({"cause": "timeout", "as_of": 1}, "team"),
         ({"job_id": "a", "cause": "\0", "as_of": 1}, "cause"),
     ],
 )

@@ -6,12 +6,12 @@ import pytest
 
 from node.policy.task_summary import cause_in_task
 from node.service import dead_runs
-from node.service.tasks import controls, dead_groups
+from node.service.tasks import controls
 from tests.support.node.edits import play
 from tests.support.node.tasks import SHOP, Worker, attempt, findings, register, schedule, target
 
 REMIND = f"{SHOP}/tasks/remind"
-GROUPS = "/v1/dead-run-groups?by_task=true"
+GROUPS = "/v1/dead-run-groups?by=cause"
 
 
 async def described(site):
@@ -31,7 +31,10 @@ async def all_groups(site, limit):
     found, cursor = [], ""
     while cursor is not None:
         page = await site.send("GET", f"{GROUPS}&limit={limit}{cursor and '&cursor='}{cursor}")
-        found += [(group["task"] or group["job_name"], group["cause"], group["count"]) for group in page["items"]]
+        found += [
+            (group["task"] or (group["job_name"] if group["jobs"] == 1 else None), group["cause"], group["count"])
+            for group in page["items"]
+        ]
         cursor = page["next_cursor"]
     return found
 
@@ -114,14 +117,14 @@ async def one_bug_is_one_failing_task(site):
     assert (task["health"], task["failed_per_min"], task["succeeded_per_min"]) == ("healthy", 0, 0)
 
 
-async def dead_runs_are_grouped_by_task_and_exception(site):
+async def dead_runs_are_grouped_by_exception(site):
     await fail(site, ["KeyError: 1", "shop.Refused: 2", "KeyError: 3"])
     await site.create("plain", "fail", run_in=0, max_retries=0)
     await sleep(2)
     await fail(site, ["KeyError: 4"], task="other")
     await fail(site, ["KeyError: 5"])
     groups = await all_groups(site, 100)
-    assert [(name, count) for name, _, count in groups] == [("remind", 3), ("other", 1), ("plain", 1), ("remind", 1)]
+    assert [(name, count) for name, _, count in groups] == [(None, 4), ("plain", 1), ("remind", 1)]
     assert groups == await all_groups(site, 1)
     assert len((await site.send("GET", "/v1/dead-run-groups"))["items"]) == 6
     assert len((await site.send("GET", "/v1/dead-runs?application=shop&task=remind&cause=KeyError"))["items"]) == 3
@@ -142,8 +145,7 @@ async def dead_runs_are_grouped_by_task_and_exception(site):
         "redriven"
     ] == 1
     assert [(name, count) for name, _, count in await all_groups(site, 9)] == [
-        ("remind", 1),
-        ("other", 1),
+        (None, 2),
         ("plain", 1),
     ]
 
@@ -188,7 +190,7 @@ async def a_run_that_keeps_losing_its_workers_is_a_suspect(site):
         unknown_tasks_are_not_found,
         a_purge_deletes_only_waiting_calls,
         one_bug_is_one_failing_task,
-        dead_runs_are_grouped_by_task_and_exception,
+        dead_runs_are_grouped_by_exception,
         calls_stay_out_of_the_audit_log,
         a_finished_call_has_its_runs_and_its_page,
         a_run_that_keeps_losing_its_workers_is_a_suspect,
@@ -196,16 +198,7 @@ async def a_run_that_keeps_losing_its_workers_is_a_suspect(site):
 )
 def test_scenario(tmp_path, monkeypatch, scenario):
     monkeypatch.setattr(controls, "PURGE_PAGE", 3)
-    monkeypatch.setattr(dead_runs, "TASK_GROUPS_PAGE", 2)
-    play(tmp_path, scenario)
-
-
-def test_groups_beyond_the_merged_ones_are_still_listed(tmp_path, monkeypatch):
-    async def scenario(site):
-        await fail(site, ["KeyError"] * 5)
-        assert [count for _, _, count in await all_groups(site, 2)] == [3, 1, 1]
-
-    monkeypatch.setattr(dead_groups, "GROUPS_MERGED_MAX", 3)
+    monkeypatch.setattr(dead_runs, "DISMISS_GROUPS_MAX", 2)
     play(tmp_path, scenario)
 
 
