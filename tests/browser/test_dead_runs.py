@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from selenium.webdriver import Chrome
+from selenium.webdriver import ActionChains, Chrome
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.select import Select
 
@@ -19,6 +19,15 @@ import("/ui/assets/logs/terminal.js").then(async ({ Terminal }) => {
   const [{ text, styles }] = terminal.take();
   done([text, styles]);
 });
+"""
+LOSE_LATER_PAGES = """
+const send = window.fetch;
+window.isLosing = true;
+window.fetch = async (url, options) => {
+  const response = await send(url, options);
+  if (window.isLosing && options?.body?.includes('"cursor":"')) throw new TypeError("Failed to fetch");
+  return response;
+};
 """
 
 
@@ -59,6 +68,81 @@ def test_groups_are_expanded_dismissed_and_redriven(site: Guarded) -> None:
     screen.open("/ui/dead")
     screen.see("other", "tbody")
     assert "Dismiss" not in screen.text()
+
+
+def incident(backend: Any, jobs: int, name: str = "mail", detail: str = "HTTP 503") -> list[str]:
+    """Let the only run of each of several jobs die."""
+    job_ids = [backend.create_job(name=f"{name}-{number}", max_retries=0) for number in range(jobs)]
+    runs = [backend.fire(job_id, is_last=True) for job_id in job_ids]
+    return [backend.finish(run_id, outcome="failed", detail=f"{detail} for {run_id}") for run_id in runs]
+
+
+def test_an_incident_is_one_row_and_needs_no_attention_once_dismissed(site: Guarded) -> None:
+    screen, backend = site.screen, site.backend
+    incident(backend, 3)
+    incident(backend, 2, "report", "exit code 2")
+    screen.open("/ui/dead")
+    screen.press("3 runs")
+    screen.see("mail-0", ".group-runs")
+    assert [*screen.check("accessibility"), *screen.check("overflow")] == []
+    screen.press("Dismiss: 2 jobs (exit code 2)")
+    screen.press("Dismiss", "dialog")
+    screen.see("2 runs dismissed", ".toast")
+    screen.press("3 jobs")
+    screen.press("Dismiss: mail-1 (HTTP 503)")
+    screen.press("Dismiss", "dialog")
+    screen.see("2 dead runs")
+    backend.finish(backend.fire(backend.create_job(name="healthy")))  # Its rollup also sees the dismissals.
+    screen.open("/ui")
+    screen.see("mail-0")
+    assert [name in screen.text() for name in ("mail-1", "report-0", "report-1")] == [False] * 3
+
+
+def test_redrive_takes_only_the_confirmed_runs_also_after_a_lost_response(
+    site: Guarded, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.service.runs.REDRIVE_MAX", 2)
+    screen, backend = site.screen, site.backend
+    due_earlier = backend.fire(backend.create_job(name="slow", max_retries=0))
+    runs = incident(backend, 5)
+    screen.open("/ui/dead")
+    screen.press("Redrive: 5 jobs (HTTP 503)")
+    screen.see("Redrive 5 dead runs", "dialog")
+    backend.finish(due_earlier, outcome="failed", detail="HTTP 503")
+    screen.driver.execute_script(LOSE_LATER_PAGES)
+    screen.press("Redrive", "dialog")
+    screen.see("at least 2 of 5 runs redriven", "dialog")
+    again = next(run_id for run_id in runs if backend.run(run_id).state != "dead")
+    backend.finish(again, outcome="failed", detail="HTTP 503")
+    screen.driver.execute_script("window.isLosing = false")
+    screen.press("Redrive", "dialog")
+    screen.see("3 runs redriven. 2 runs had already left the list.", ".toast")
+    assert {run_id for run_id in (due_earlier, *runs) if backend.run(run_id).state == "dead"} == {due_earlier, again}
+
+
+def test_confirmation_counts_the_lost_runs(site: Guarded) -> None:
+    screen, backend = site.screen, site.backend
+    incident(backend, 2)
+    lost = backend.fire(backend.create_job(name="payment", delivery="at_most_once", max_retries=0))
+    backend.start(lost)
+    backend.expire_session()
+    screen.open("/ui/dead")
+    screen.press("Redrive all: team default")
+    screen.see("1 lost run may already", "dialog")
+
+
+def test_open_group_follows_a_colleague_and_keeps_the_focus(site: Guarded) -> None:
+    screen, backend = site.screen, site.backend
+    runs = incident(backend, 3)
+    screen.open("/ui/dead")
+    screen.press("3 runs")
+    focused = f"[data-key='Dismiss {runs[0]}']"
+    ActionChains(screen.driver).move_to_element(screen.find(focused)).perform()  # The mouse then rests on it.
+    screen.driver.execute_script("document.querySelector(arguments[0]).focus()", focused)
+    site.call("POST", f"/v1/runs/{runs[1]}:dismiss", {})
+    screen.see("2 dead runs")
+    screen.until("the run has left", "return document.querySelectorAll('.group-runs li').length === 2")
+    assert screen.driver.execute_script("return document.activeElement.matches(arguments[0])", focused)
 
 
 def test_log_of_each_attempt_has_colours_and_can_be_searched(site: Guarded) -> None:

@@ -1,8 +1,7 @@
-// The Cancel and Redrive buttons of a run in a list, and the redrive of many runs.
+// The Cancel and Redrive buttons of a run in a list.
 
 import { element } from "../lib/dom.js";
-import { runPath, write, writeAll } from "../lib/api.js";
-import { count } from "../lib/format.js";
+import { runPath, write } from "../lib/api.js";
 import { may } from "../lib/identity.js";
 import { confirmAction, toast, withAction } from "./dialogs.js";
 import { FINAL } from "./states.js";
@@ -40,14 +39,4 @@ export function cancel(run, subject, changed) {
       await changed();
     },
   });
-}
-
-export const REDRIVE_WARNING =
-  "Each run starts again with the job's current definition and all of its retries. A lost run may already have done its work.";
-
-/** Redrive the dead runs that `body` selects, and report the counts. */
-export async function redriveAll(body) {
-  const sum = await writeAll("/v1/runs:redrive", body);
-  const rest = sum("refused") ? ` ${count(sum("refused"), "run")} could not be redriven; redrive one to see why.` : "";
-  toast(`${count(sum("redriven"), "run")} redriven.${rest}`, rest ? "warn" : "good");
 }

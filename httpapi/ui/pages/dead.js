@@ -1,31 +1,29 @@
-// The Dead runs page: the dead list, grouped by job or task and by cause, with redrive and dismiss.
+// The Dead runs page: the dead list, grouped by team and cause, with redrive and dismiss. A cause's filter shows its jobs.
 
 import { element, keepFocus } from "../lib/dom.js";
 import { jobUrl, pageUrl, runUrl } from "../lib/urls.js";
-import { LIST_LIMIT_MAX, read, runPath, write, writeAll } from "../lib/api.js";
+import { LIST_LIMIT_MAX, read } from "../lib/api.js";
 import { coalesce } from "../lib/clock.js";
 import { may } from "../lib/identity.js";
 import { liveRuns } from "../lib/live.js";
-import { count, formatTime, localizeTimes, timeElement } from "../lib/format.js";
-import { confirmAction, toast, withAction } from "../components/dialogs.js";
+import { count, localizeTimes, timeElement } from "../lib/format.js";
+import { confirmBulk } from "../components/dead_actions.js";
+import { GroupRuns } from "../components/dead_group_runs.js";
+import { withAction } from "../components/dialogs.js";
 import { jobField, suggestJobs, teamFilterBar, withJobId } from "../components/team_filter.js";
-import { REDRIVE_WARNING, redriveAll } from "../components/run_actions.js";
-import { reasonOf } from "../components/run_table.js";
 import { row, table } from "../components/table.js";
 import { empty, failed, loading, staleNotice } from "../components/view.js";
 
 const GROUPS_PAGE = 50;
-const RUNS_PAGE = 10;
 const COALESCE_MS = 2000;
+const AIM_MS = 1500;
 const COLUMNS = [
-  { title: "Job", class: "column-name" },
+  { title: "Jobs", class: "column-name" },
   { title: "Cause", class: "column-name column-cause" },
   { title: "Runs", class: "column-time" },
   { title: "Last failure", class: "column-name column-time" },
   { title: "Actions", hidden: true, class: "column-narrow column-actions" },
 ];
-const DISMISS_WARNING =
-  "They leave this list but stay in the history, where you can still redrive them one by one. Runs that die from now on are not dismissed.";
 
 export function showDead(page) {
   page.title("Dead runs");
@@ -36,27 +34,31 @@ export function showDead(page) {
     list.filters.root,
     list.root,
   );
-  // Rows must not move while the mouse is about to click one of their buttons.
-  const isPointedAt = () => matchMedia("(hover: hover)").matches && list.root.querySelector("button:hover");
-  const reload = coalesce(() => (isPointedAt() ? setTimeout(reload, COALESCE_MS) : list.load()), COALESCE_MS, page.signal);
-  const onRun = (run) => (run.state === "dead" || list.jobIds.has(run.job_id)) && reload();
-  liveRuns({ signal: page.signal, onRun, onGap: reload });
+  // Rows must not move while the mouse is about to click one of their buttons. A resting mouse holds nothing up.
+  let aimedAt = -AIM_MS;
+  list.root.addEventListener("mousemove", (event) => {
+    if (event.target.closest("button")) aimedAt = performance.now();
+  });
+  const reload = coalesce(() => (performance.now() - aimedAt < AIM_MS ? reload() : list.refresh()), COALESCE_MS, page.signal);
+  liveRuns({ signal: page.signal, onRun: (run) => run.state === "dead" && reload(), onGap: reload });
 }
 
 class DeadList {
   root = element("div", { class: "place" }, loading("dead runs"));
   actions = element("div", { class: "head-side" });
-  jobIds = new Set();
   #total = element("p", { class: "soft", role: "status" });
   #expanded = new Map(); // GroupRuns by group
   #limit = GROUPS_PAGE;
   #latestRequest = 0;
+  #pending = 0;
   #response = null;
+  #drawn = null;
   #signal;
 
   constructor(page) {
     this.#signal = page.signal;
-    this.filters = teamFilterBar(page, [jobField(page)], () => {
+    this.filters = teamFilterBar(page, [jobField(page), { name: "cause", label: "Cause", placeholder: "HTTP 503" }], () => {
+      this.#drawn = null;
       this.root.replaceChildren(loading("dead runs"));
       this.actions.replaceChildren();
       this.#total.textContent = "";
@@ -67,40 +69,64 @@ class DeadList {
     this.load();
   }
 
+  /** Load, unless a request is under way. A slow response would otherwise always be overtaken and never shown. */
+  refresh() {
+    if (this.#pending === 0) this.load();
+  }
+
   /** Read all groups that are shown in one request, so that one `as_of` describes them. */
   async load() {
     const requestId = ++this.#latestRequest;
+    this.#pending++;
     try {
       const filter = await withJobId(this.filters.values(), this.#signal);
-      const response = await read("/v1/dead-run-groups", { query: { ...filter, by_task: true, limit: this.#limit }, signal: this.#signal });
+      const query = { ...filter, by: filter.cause ? "job" : "cause", limit: this.#limit };
+      const response = await read("/v1/dead-run-groups", { query, signal: this.#signal });
       if (requestId !== this.#latestRequest) return;
       this.#response = { ...response, filter };
-      this.#draw();
+      this.#updateOpenGroups();
+      const content = JSON.stringify([query, response.staleSeconds, { ...response.body, as_of: null }]);
+      if (content !== this.#drawn) this.#draw();
+      this.#drawn = content;
     } catch (problem) {
-      if (requestId === this.#latestRequest && !this.#signal.aborted) failed(this.root, problem, () => this.load());
+      if (requestId !== this.#latestRequest || this.#signal.aborted) return;
+      this.#drawn = null;
+      failed(this.root, problem, () => this.load());
+    } finally {
+      this.#pending--;
     }
+  }
+
+  #updateOpenGroups() {
+    const { body, filter } = this.#response;
+    for (const group of body.items) this.#expanded.get(JSON.stringify(scopeOf(group, filter)))?.update(group, body.as_of);
   }
 
   #draw() {
     const { body, staleSeconds, filter } = this.#response;
-    const teams = [...new Set(body.items.map((group) => group.team))];
-    this.jobIds = new Set(body.items.map((group) => group.job_id));
     this.#total.textContent = body.total_runs ? count(body.total_runs, "dead run") : "";
-    const groups = table("Dead runs by job and cause, latest failure first", COLUMNS, "dead-groups");
+    const groups = table(`Dead runs by ${filter.cause ? "job" : "cause"}, latest failure first`, COLUMNS, "dead-groups");
     const content = [
       staleNotice(staleSeconds),
       body.items.length ? groups.root : this.#empty(filter),
       body.next_cursor && this.#more(),
     ];
     keepFocus(this.root.parentElement ?? this.root, () => {
-      groups.body.append(...body.items.flatMap((group) => this.#rows(group, body.as_of)));
+      groups.body.append(...body.items.flatMap((group) => this.#rows(group)));
       this.root.replaceChildren(...content.filter(Boolean));
-      // The API changes one team at a time.
-      const isOneTeam = body.items.length > 1 && (filter.team || filter.job_id || (teams.length === 1 && !body.next_cursor));
-      const [scope, name] = filter.job_id ? [{ job_id: filter.job_id }, nameOf(body.items[0])] : [{ team: teams[0] }, `team ${teams[0]}`];
-      const all = { scope, name, runs: body.total_runs, asOf: body.as_of, suffix: " all" };
-      this.actions.replaceChildren(...(isOneTeam ? this.#buttons(all) : []));
+      this.actions.replaceChildren(...this.#buttonsForAll());
     });
+  }
+
+  /** The API changes one team at a time, so a list of several teams has no such buttons. */
+  #buttonsForAll() {
+    const { body: listing, filter } = this.#response;
+    const [first, ...others] = listing.items;
+    const isOneTeam = filter.team || filter.job_id || (!listing.next_cursor && others.every(({ team }) => team === first.team));
+    if (others.length === 0 || !isOneTeam) return [];
+    const [owner, name] = filter.job_id ? [{ job_id: filter.job_id }, nameOf(first)] : [{ team: first.team }, `team ${first.team}`];
+    const scope = { ...owner, cause: filter.cause };
+    return this.#buttons({ scope, name: filter.cause ? `${name} (${filter.cause})` : name, listing, suffix: " all" });
   }
 
   #empty(filter) {
@@ -118,119 +144,53 @@ class DeadList {
     });
   }
 
-  #rows(group, asOf) {
-    const [key, name] = [Object.values(scopeOf(group)).join(" "), nameOf(group)];
+  #rows(group) {
+    const { body, filter } = this.#response;
+    const scope = scopeOf(group, filter);
+    const key = JSON.stringify(scope);
     const runs = this.#expanded.get(key);
     const click = () => {
-      if (!this.#expanded.delete(key)) this.#expanded.set(key, new GroupRuns(this.#signal, () => this.load()));
+      if (!this.#expanded.delete(key)) this.#expanded.set(key, new GroupRuns(scope, this.#signal, () => this.load()));
+      this.#updateOpenGroups();
       this.#draw();
     };
     const toggle = { type: "button", class: "small expand", "aria-expanded": String(Boolean(runs)), "data-key": key, on: { click } };
     const sample = group.sample_run_id ? { href: runUrl(group.sample_run_id), "data-key": `sample ${key}` } : null;
-    const href = group.task ? pageUrl("/ui/tasks", { team: group.team, q: group.application }) : jobUrl(group.job_id);
-    const jobLink = { href, class: "job-name", "data-key": `job ${key}` };
+    const href = group.jobs > 1 ? pageUrl("/ui/dead", scope) : jobUrl(group.job_id);
+    const name = nameOf(group);
     const error = localizeTimes(group.sample_error);
-    const scope = scopeOf(group);
+    const listing = { items: [group], total_runs: group.count, as_of: body.as_of };
     const cells = [
       [
-        group.job_deleted ? `${name} (deleted)` : element("a", jobLink, name),
+        group.job_deleted ? `${name} (deleted)` : element("a", { href, class: "job-name", "data-key": `job ${key}` }, name),
         element("a", { href: pageUrl("/ui/dead", { team: group.team }), class: "chip chip-team", "data-key": `team ${key}` }, group.team),
       ],
       [element(sample ? "a" : "span", sample ?? {}, group.cause), error !== group.cause && element("span", { class: "soft" }, error)],
       element("button", toggle, count(group.count, "run")),
       [timeElement(group.last_at), group.count > 1 && element("span", { class: "soft" }, "since ", timeElement(group.first_at))],
-      this.#buttons({ scope, name: `${name} (${group.cause})`, runs: group.count, asOf, isDeleted: group.job_deleted }),
+      this.#buttons({ scope, name: `${name} (${group.cause})`, listing, isDeleted: group.job_deleted }),
     ];
-    runs?.update(group, asOf);
     const details = runs && element("th", { scope: "row", role: "rowheader", colspan: COLUMNS.length }, runs.root);
     return [row(COLUMNS, cells), ...(runs ? [element("tr", { role: "row", class: "group-runs" }, details)] : [])];
   }
 
-  #buttons({ scope, name, runs, asOf, suffix = "", isDeleted = false }) {
-    const button = (verb, message, act) => {
-      const title = `${verb} ${count(runs, "dead run")} of ${name}?`;
-      const click = () => confirmAction({ title, message, verb, act: () => act().finally(() => this.load()) });
+  #buttons({ scope, name, listing, suffix = "", isDeleted = false }) {
+    const button = (verb) => {
+      const click = () => confirmBulk(verb, { scope, name, listing, changed: () => this.load() });
       const attributes = { "aria-label": `${verb}${suffix}: ${name}`, "data-key": `${verb} ${JSON.stringify(scope)}`, on: { click } };
       return element("button", { type: "button", class: !suffix && "small", ...attributes }, verb + suffix);
     };
     if (!may("operator")) return [];
-    const dismiss = button("Dismiss", DISMISS_WARNING, () => dismissAll({ ...scope, as_of: asOf }));
-    return isDeleted ? [dismiss] : [button("Redrive", REDRIVE_WARNING, () => redriveAll(scope)), dismiss];
-  }
-}
-
-/** The runs of an expanded group. */
-class GroupRuns {
-  root = element("div", { class: "place" }, loading("the runs"));
-  #limit = RUNS_PAGE;
-  #latestRequest = 0;
-  #version = null;
-
-  constructor(signal, onChange) {
-    Object.assign(this, { signal, onChange });
-  }
-
-  update(group, asOf) {
-    const version = `${group.count} ${group.last_at}`;
-    if (version !== this.#version) this.#load(group, asOf);
-    this.#version = version;
-  }
-
-  async #load(group, asOf) {
-    const [requestId, runs] = [++this.#latestRequest, []];
-    try {
-      let cursor = null;
-      do {
-        const query = { ...scopeOf(group), limit: this.#limit - runs.length, cursor };
-        const { body } = await read("/v1/dead-runs", { query, signal: this.signal });
-        if (requestId !== this.#latestRequest) return;
-        runs.push(...body.items);
-        cursor = body.next_cursor;
-      } while (cursor && runs.length < Math.min(this.#limit, group.count));
-      const more = withAction(element("button", { type: "button", class: "small" }, "Show more runs"), () => {
-        this.#limit = Math.min(this.#limit * 5, LIST_LIMIT_MAX);
-        return this.#load(group, asOf);
-      });
-      const hasMore = cursor && runs.length < group.count;
-      const footer = [`The latest ${runs.length} of ${count(group.count, "run")}. `, this.#limit < LIST_LIMIT_MAX && more];
-      const list = element("ul", {}, runs.map((run) => this.#item(run, group, asOf)));
-      keepFocus(this.root, () => this.root.replaceChildren(list, ...(hasMore ? [element("p", { class: "soft" }, footer)] : [])));
-    } catch (problem) {
-      if (requestId === this.#latestRequest && !this.signal.aborted) failed(this.root, problem, () => this.#load(group, asOf));
-    }
-  }
-
-  #item(run, group, asOf) {
-    const button = (verb, done, body) => {
-      const label = `${verb} the run due ${formatTime(run.due_at)}`;
-      const attributes = { type: "button", class: "small", "aria-label": label, "data-key": `${verb} ${run.run_id}` };
-      return withAction(element("button", attributes, verb), async () => {
-        await write("POST", runPath(run.run_id, `:${verb.toLowerCase()}`), body);
-        toast(done);
-        await this.onChange();
-      });
-    };
-    const buttons = [!group.job_deleted && button("Redrive", "Run redriven.", {}), button("Dismiss", "Run dismissed.", { as_of: asOf })];
-    return element(
-      "li",
-      {},
-      element("a", { href: runUrl(run.run_id), "data-key": run.run_id }, timeElement(run.finished_at ?? run.due_at)),
-      element("span", { class: "soft" }, run.kind === "node" && `on ${run.node}: `, reasonOf(run)),
-      may("operator") && element("span", { class: "actions" }, buttons),
-    );
+    return (isDeleted ? ["Dismiss"] : ["Redrive", "Dismiss"]).map(button);
   }
 }
 
 function nameOf(group) {
-  return group?.task ? `${group.application}.${group.task}` : (group?.job_name ?? "a deleted job");
+  if (group.jobs === 1) return group.job_name ?? "a deleted job";
+  return group.task ? `${group.application}.${group.task}` : count(group.jobs, "job");
 }
 
 /** Return the API's filter for the runs of a group. */
-function scopeOf({ team, application, task, job_id, cause }) {
-  return task ? { team, application, task, cause } : { job_id, cause };
-}
-
-async function dismissAll(body) {
-  const sum = await writeAll("/v1/runs:dismiss", body);
-  toast(`${count(sum("dismissed"), "run")} dismissed.`);
+function scopeOf({ team, job_id, cause }, filter) {
+  return filter.cause || filter.job_id ? { job_id, cause } : { team, cause };
 }

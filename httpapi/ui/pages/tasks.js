@@ -7,7 +7,7 @@ import { may } from "../lib/identity.js";
 import { count, duration, timeElement } from "../lib/format.js";
 import { confirmAction, toast } from "../components/dialogs.js";
 import { healthBadge } from "../components/states.js";
-import { REDRIVE_WARNING, redriveAll } from "../components/run_actions.js";
+import { confirmBulk } from "../components/dead_actions.js";
 import { showForm } from "../admin/resource_dialogs.js";
 import { actionsColumn, itemTable, link, showList, soft, teamFilter } from "../admin/resource_list.js";
 
@@ -54,9 +54,15 @@ export function showTasks(page) {
     confirmAction({ title: `Delete the waiting calls of ${task.name}?`, message, verb: "Purge", danger: true, act });
   }
 
-  function redrive({ name: application, team }, { name: task, dead }) {
-    const act = () => redriveAll({ team, application, task }).finally(reload);
-    confirmAction({ title: `Redrive ${count(dead, "dead run")} of ${task}?`, message: REDRIVE_WARNING, verb: "Redrive", act });
+  /** Count the runs again, because the table's number comes without an `as_of`. */
+  async function redrive({ name: application, team }, { name: task }) {
+    const scope = { team, application, task };
+    try {
+      const { body: listing } = await read("/v1/dead-run-groups", { query: { ...scope, by: "cause" }, signal: page.signal });
+      confirmBulk("Redrive", { scope, name: task, listing, changed: reload });
+    } catch (problem) {
+      if (!page.signal.aborted) toast(problem.message, "bad");
+    }
   }
 
   /** Ask for a key, and open the run of its one-off job, or the job if it has no run yet. */
