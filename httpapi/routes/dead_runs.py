@@ -135,6 +135,7 @@ async def redrive_many(api: Scheduler, body: RedriveManyBody, _key: IdempotencyK
     "/v1/runs/{run_id}:dismiss",
     role="operator",
     scope=scopes.run,
+    audit="dismiss_run",
     body_optional=True,
     example={},
     responses={200: Response("The dismissed run.", RunResponse)},

@@ -185,7 +185,7 @@ export class LogView {
   /** Return the number of bytes that the stored log lacks, or 0 if it cannot be read. */
   async #storedCut(attempt, signal) {
     try {
-      const response = await request("GET", runPath(this.#run.run_id, "/log"), { query: { attempt }, signal });
+      const response = await request("GET", runPath(this.#run.run_id, "/log"), { query: { attempt }, signal, isStream: true });
       await response.body.cancel();
       return Number(response.headers.get(CUT_HEADER));
     } catch {
@@ -196,7 +196,7 @@ export class LogView {
   /** Download the raw log with fetch, because a plain link would not send the token. */
   async #download() {
     const [{ run_id: runId }, { attempt }, { signal }] = [this.#run, this.#shown, this.#page];
-    const response = await request("GET", runPath(runId, "/log"), { query: { attempt }, signal });
+    const response = await request("GET", runPath(runId, "/log"), { query: { attempt }, signal, isStream: true });
     const cutBytes = Number(response.headers.get(CUT_HEADER));
     const label = cutBytes ? `[horae: this log is cut: ${count(cutBytes, "byte")} omitted from the middle]\n` : "";
     const url = URL.createObjectURL(new Blob([label, await response.blob()], { type: "text/plain" }));

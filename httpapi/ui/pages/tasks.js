@@ -2,7 +2,7 @@
 
 import { element } from "../lib/dom.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
-import { read, request, writeAll } from "../lib/api.js";
+import { read, write, writeAll } from "../lib/api.js";
 import { may } from "../lib/identity.js";
 import { count, duration, timeElement } from "../lib/format.js";
 import { confirmAction, toast } from "../components/dialogs.js";
@@ -41,7 +41,7 @@ export function showTasks(page) {
 
   async function toggle(application, task) {
     const isPaused = task.paused_at !== null;
-    await request("POST", taskPath(application, task, isPaused ? ":resume" : ":pause"), { body: { team: application.team } }).finally(reload);
+    await write("POST", taskPath(application, task, isPaused ? ":resume" : ":pause"), { team: application.team }).finally(reload);
     toast(isPaused ? `Resumed ${task.name}.` : `Paused ${task.name}. Its runs wait until you resume it.`);
   }
 
