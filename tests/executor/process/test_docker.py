@@ -8,6 +8,7 @@ import pytest
 from aiohttp import web
 
 from executor.base.interface import Outcome, OutcomeKind, Unavailable
+from executor.base.output_limits import OutputLimits
 from executor.process.container import ContainerDriver
 from executor.process.docker import DockerClient, DockerError, DockerUnavailable, chosen_version, split_image
 from executor.supervisor.attempt import CANCELLED, Attempt
@@ -177,7 +178,7 @@ async def test_stop_before_the_start_response_keeps_the_grace_period(engine: Fak
 
     engine.handlers |= {"/start": start, "/stop": stop, "/wait": wait}
     driver = ContainerDriver(DockerClient(engine.path), owner(tmp_path))
-    supervised = Attempt(Start(attempt("true"), "team"), driver, boot_time_s)
+    supervised = Attempt(Start(attempt("true"), "team"), driver, boot_time_s, OutputLimits())
     await asyncio.wait([supervised.task])
     await driver.close()
     assert stopped.is_set()

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from executor.base.interface import OutcomeKind
+from executor.base.output_limits import OutputLimits
 from executor.process.child_process import Spawned, spawn
 from executor.process.command import CommandDriver
 from executor.supervisor.attempt import CANCELLED, Attempt
@@ -80,7 +81,7 @@ async def test_stop_during_spawn_keeps_the_grace_period(tmp_path: Path, monkeypa
     monkeypatch.setattr("executor.process.command.spawn", spawn_and_stop)
     driver = CommandDriver(replace(owner(tmp_path), supervisor=tmp_path.name))
     line = f"trap 'echo term; exit' TERM; : > {is_up}; while :; do sleep 0.05; done 2> /dev/null"
-    attempt = Attempt(Start(shell(line), "team"), driver, boot_time_s)
+    attempt = Attempt(Start(shell(line), "team"), driver, boot_time_s, OutputLimits())
     await asyncio.wait([attempt.task])
     await driver.close()
     assert attempt._output.read(0)[1] == b"term\n"

@@ -53,8 +53,8 @@ def test_apply_finds_and_prunes_the_teams_jobs(horae: Horae, server: Server, tmp
 
 
 def test_a_team_with_a_token_is_no_misspelling(horae: Horae, server: Server) -> None:
+    server.backend.create_token("viewer", "redis")
     server.backend.create_job(team="reds")
     horae("job", "create", "-f", "-", input=json.dumps(JOB))
-    server.backend.create_token("viewer", "redis")
     admin = {"HORAE_TOKEN": server.backend.create_token("admin")}
     horae("job", "create", "-f", "-", input=json.dumps(JOB | {"team": "redis"}), env=admin)

@@ -19,6 +19,7 @@ def test_viewers_cannot_write() -> None:
     assert [
         call for call, need in ROUTE_ROLES.items() if not call.startswith("GET ") and need in ("viewer", "public")
     ] == [
-        *("POST /v1/jobs:validate", "POST /v1/jobs:batchGet", "POST /v1/changes:validate"),  # They change nothing.
+        *("POST /v1/jobs:validate", "POST /v1/jobs:preview"),  # They change nothing, like the next two.
+        *("POST /v1/jobs:batchGet", "POST /v1/changes:validate"),
         *("POST /v1/login:start", "POST /v1/login:finish", "POST /v1/logout"),  # They change the caller's own session.
     ]

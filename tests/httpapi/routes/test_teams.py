@@ -160,5 +160,7 @@ async def test_a_job_does_not_create_a_misspelled_team(api: TestClient, request_
 
     await api.post("/v1/jobs", json=NOOP)
     assert await status() == 422
+    await api.put("/v1/teams/biling", json={})
     await api.put("/v1/secrets/key", json={"team": "biling", "value": "so the team is in use"})
+    await api.delete("/v1/teams/biling")
     assert await status() == 201

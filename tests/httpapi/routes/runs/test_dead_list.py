@@ -78,7 +78,8 @@ async def test_dismissal_is_audited_and_leaves_runs_that_died_later(backend: Bac
     assert done == {"dismissed": 1, "next_cursor": None}
     assert (await api.post(f"/v1/runs/{later}:dismiss", json={"as_of": as_of})).status == 409
     assert await listed(api) == [later]
-    entry = (await get(api, "/v1/audit"))["items"][0]
+    refusal, entry = (await get(api, "/v1/audit"))["items"][:2]
+    assert (refusal["action"], refusal["about"]) == ("dismiss_run", later) and refusal["outcome"] != "ok"
     assert {"dismiss_runs", job_id, "report: HTTP 503"} <= set(entry.values())
 
 
