@@ -62,6 +62,8 @@ def test_cut_is_labelled_at_the_top_in_the_search_and_in_the_download(
     size = f"{12_000_000 - 10 * MIB:,} bytes"
     assert final_state(screen) != "Complete"
     screen.see(size, ".log-cut")
+    shown = screen.driver.execute_script("return document.querySelector('.log').textContent.match(/(?<=line )\\d{6}/g)")
+    assert shown == sorted(set(shown)), "no line is repeated at the cut"
     screen.find(".log-search input").send_keys("line 110000")
     assert size in screen.text_of(".log-search .soft", "may be missing")
     with screen.emulate(size="phone", motion="reduce"):

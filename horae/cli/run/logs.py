@@ -186,7 +186,7 @@ class LogPrinter:
                 if event.piece is not None:
                     self._cut_bytes += event.cut_bytes
                     if event.cut_bytes and not skip:
-                        self.note(f"[{event.cut_bytes} bytes truncated]")
+                        self.note(f"[horae: {event.cut_bytes} bytes were omitted]")
                     self._write(event.piece.data[skip:])
                     skip = max(skip - len(event.piece.data), 0)
                     continue

@@ -17,6 +17,7 @@ const CUT_HEADER = "Horae-Log-Cut-Bytes";
 const WRAP_KEY = "horae-log-wrap";
 const LABELS = {
   connecting: "Connecting…",
+  loading: "Loading…",
   live: "Following live",
   lost: "Reconnecting…",
   paused: "Paused while the tab is hidden",
@@ -144,7 +145,8 @@ export class LogView {
       this.#indicator.textContent = LABELS[name];
     };
     const onState = (name, error) => {
-      state(error?.status === 404 ? "missing" : name);
+      const isStored = this.#run.attempts.some((one) => one.attempt === attempt);
+      state(error?.status === 404 ? "missing" : name === "live" && isStored ? "loading" : name);
       if (error?.status === 404) note(`No log is available. ${error.message}`);
       else if ([502, 503].includes(error?.status)) note(error.message);
     };

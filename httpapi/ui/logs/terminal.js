@@ -17,7 +17,6 @@ export class Terminal {
   waitingCharacters = 0;
   #emulator = createEmulator();
   #cell = this.#emulator.buffer.normal.getNullCell();
-  #buffer = this.#emulator.buffer.normal;
   #line = null; // The last line that has left the screen. The screen's first row may continue it.
   #block = newBlock();
   #full = [];
@@ -44,8 +43,8 @@ export class Terminal {
     this.#emulator.write(CANCEL, () => {
       for (const line of this.#openLines()) this.#keep(line);
       this.#keep({ text, styles: [[0, "log-note"]] });
-      this.#line = null;
       this.#emulator.reset();
+      this.#line = null;
     });
   }
 
@@ -75,6 +74,11 @@ export class Terminal {
   /** Stop collecting lines, so that output that is still waiting costs little. */
   close() {
     this.#isClosed = true;
+  }
+
+  /** A reset replaces the buffer, so it must not be kept. */
+  get #buffer() {
+    return this.#emulator.buffer.normal;
   }
 
   #keepRow() {
