@@ -9,6 +9,9 @@ from node.cron.tzif import DAY_S
 from node.cron.zones import Zone
 
 _TYPED = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d(\.\d{1,9})?)?( ?(Z|[+-]\d\d:\d\d))?)?", re.ASCII)
+_SHOWN = re.compile(r"(\d\d) ([A-Z]{3})T? (\d{4}),( .+)", re.ASCII)
+"""The form in which the dashboard shows times, which people copy. Browsers shorten September to Sept."""
+_MONTHS = ("JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC")
 _YEARS = range(1970, 9990)
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -26,6 +29,9 @@ def parse_typed_time(text: str, tz: str) -> int:
 
 
 def _read(text: str) -> datetime:
+    if (shown := _SHOWN.fullmatch(text)) and shown[2] in _MONTHS:
+        day, month, year, time = shown.groups()
+        text = f"{year}-{_MONTHS.index(month) + 1:02}-{day}{time}"
     if not _TYPED.fullmatch(text):
         raise _refused("must be a time such as 2030-01-31 18:00")
     try:

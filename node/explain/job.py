@@ -85,7 +85,7 @@ def explain_job(
     if not stopped:
         findings += [*why_no_next_tick(evidence), *not_started(evidence, evidence.now_ms)]
         findings += overdue(evidence, evidence.next_tick_ms or evidence.now_ms)
-    health = evidence.view.job_health(evidence.job)
+    health, stats = evidence.view.job_health(evidence.job), evidence.view.job_stats(evidence.job.job_id)
     severity = worst(findings, _SEVERITY_OF_HEALTH.get(health, "ok"))
     findings += unreachable_nodes(evidence)  # It does not affect the severity: the job still runs.
     findings += (of_calendars := calendar_warnings(evidence))
@@ -95,8 +95,10 @@ def explain_job(
         headline = _STOPPED[stopped[0].code]
         if stopped[0].code == "job_paused" and (until_ms := evidence.job.paused_until_ms) is not None:
             headline = f"The job is paused until {instant(until_ms)}."
+    elif stats.consecutive_failures and not stats.failed_attempts and run is not None and run.state is RunState.DEAD:
+        headline, severity = "The job has finished, and its dead runs were dismissed or have expired.", "ok"
     elif health == "failing" or (run is not None and run.state is RunState.DEAD):
-        failures = evidence.view.job_stats(evidence.job.job_id).consecutive_failures
+        failures = stats.consecutive_failures
         headline = f"The job is failing{f': its last {failures:,} runs failed' if failures > 1 else ''}."
     elif run is not None and is_waiting(evidence, run):
         headline = f"A run has been waiting for {duration(evidence.now_ms - ready_at_ms(evidence, run))}."

@@ -28,7 +28,7 @@ from statemachine.protocol.codec import (
     encode_all,
 )
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import U64, group_key
+from statemachine.store.keys import U64, group_key, job_id_of
 from statemachine.store.tasks import application_key, decode_application
 
 Handle = Callable[[ApplyContext, c.Command], c.Reply]
@@ -171,9 +171,9 @@ def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
             return _backfill(ctx, command.backfill_id)
         case c.CancelRun() | c.Redrive():
             run = ctx.run(command.run_id)
-            return _Subject(command.run_id, team=None if run is None else run.team)
+            return _Subject(command.run_id) if run is None else _run(ctx, run.run_id, run.team)
         case c.DismissRun():
-            return _Subject(command.run.run_id, team=command.run.team)
+            return _run(ctx, command.run.run_id, command.run.team)
         case c.DismissRuns():
             return _dead_runs(ctx, command)
         case c.PutTeam():
@@ -212,6 +212,10 @@ def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
 def _job(ctx: ApplyContext, job_id: str, *, name: str | None = None, team: str | None = None) -> _Subject:
     job = ctx.job(job_id) if 1 <= len(job_id) <= JOB_ID_LENGTH_MAX else None
     return _Subject(job_id, name, team) if job is None else _Subject(job_id, job.name, job.team, job.version)
+
+
+def _run(ctx: ApplyContext, run_id: str, team: str) -> _Subject:
+    return _Subject(run_id, _job(ctx, job_id_of(run_id)).name, team)
 
 
 def _dead_runs(ctx: ApplyContext, command: c.DismissRuns) -> _Subject:

@@ -76,3 +76,21 @@ def test_retried_count_opens_the_runs_that_have_since_succeeded(guarded: Guarded
     screen.click("a[href*='retried=true']")
     screen.see("1 run", ".runs-status")
     screen.see("attempt 2", "tbody")
+
+
+def test_failed_one_off_is_found_by_its_health_until_it_is_dismissed(guarded: Guarded) -> None:
+    screen, backend = guarded.screen, guarded.backend
+    job_id = backend.create_job(name="once", max_retries=0)
+    run_id = backend.exhaust(backend.fire(job_id, is_last=True))
+    guarded.sign_in()
+    screen.open("/ui/jobs")
+    screen.field("Health").send_keys("Failing")
+    screen.see("once", "tbody")
+    guarded.call("POST", f"/v1/runs/{run_id}:dismiss", {})
+    backend.set_time(backend.clock.now_ms + 5000)
+    screen.open(f"/ui/jobs/{job_id}")
+    screen.see("never succeeded", ".job-title")
+    screen.see("were dismissed", ".explanation[data-severity=ok]")
+    screen.see("dismissed", "tbody")
+    [entry] = guarded.call("GET", "/v1/audit?verb=dismiss_run&about=once")["items"]
+    assert entry["about"] == run_id

@@ -24,6 +24,7 @@ export function runTable(label) {
 /** Render a run on one line. A run that did not simply run on time gets a "Why?" button that calls `explain`. */
 export function runRow(run, explain) {
   const notes = [
+    run.dismissed && "dismissed",
     run.kind !== "scheduled" && run.kind,
     run.count > 1 && count(run.count, "tick"),
     run.attempt > 1 && `attempt ${run.attempt}`,

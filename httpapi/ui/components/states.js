@@ -42,6 +42,7 @@ export function badge(state, label = state.replaceAll("_", " ")) {
 }
 
 /** Render a job's health. Only a job whose last result was a success is green. */
-export function healthBadge({ health }) {
-  return badge(health, health === "new" ? "no result yet" : health);
+export function healthBadge({ health, stats }) {
+  if (health !== "new") return badge(health);
+  return badge(health, stats?.last_failure ? "never succeeded" : "no result yet");
 }

@@ -1,6 +1,7 @@
 // A form field: its label, control, hint and error, and the conversion between its text and JSON.
 
 import { element, uniqueId } from "../lib/dom.js";
+import { localizeTimes } from "../lib/format.js";
 import { JsonText } from "../lib/json.js";
 import { TimeInput } from "../components/time_input.js";
 
@@ -50,7 +51,7 @@ export class FormField {
   /** Show an error message, or clear it if the argument is null. */
   showError(message) {
     this.error.hidden = message === null;
-    this.error.textContent = message ?? "";
+    this.error.textContent = localizeTimes(message ?? "");
     if (message === null) this.control.removeAttribute("aria-invalid");
     else this.control.setAttribute("aria-invalid", "true");
     for (let node = this.root; node && message !== null; node = node.parentElement) if (node.matches("details")) node.open = true;

@@ -13,6 +13,7 @@ const OVERRIDES = {
   run_at: { kind: "time", required: true, hint: "The job runs once, at this time." },
   starts_at: { kind: "time" },
   ends_at: { kind: "time" },
+  work_week: { options: ["mon", "tue", "wed", "thu", "fri", "sat", "sun"].map((day) => [day, day]) },
   run_in: { required: true, hint: "The job runs once, this long after you save it, such as 90s, 1h30m or 3d." },
   tz: { list: "zones", implied: ["UTC"] },
   timeout_s: { implied: [60, 3600] },

@@ -2,6 +2,7 @@
 
 import { element } from "../lib/dom.js";
 import { request, Problem } from "../lib/api.js";
+import { localizeTimes } from "../lib/format.js";
 import { previewOf } from "../components/preview.js";
 import { newIdempotencyKey } from "../lib/repeats.js";
 import { bodyOf, parseTimes, showAtFields } from "./body.js";
@@ -15,6 +16,7 @@ export function livePreview({ form, job, signal }) {
   const note = (text) => element("p", { class: "soft" }, text);
   // Stand-ins for the fields that do not affect the ticks, so that the preview works before they are filled in.
   const rest = { name: job.name ?? newIdempotencyKey(), team: job.team, all_nodes: job.all_nodes, target: { type: "noop" } };
+  const invalidText = () => (form.isOnce ? "Invalid time." : "Invalid schedule.");
   let latestRequest = 0;
   let timer = null;
 
@@ -27,7 +29,7 @@ export function livePreview({ form, job, signal }) {
       if (isLatest()) box.replaceChildren(...content.filter(Boolean));
     } catch (problem) {
       if (!(problem instanceof Problem)) throw problem;
-      if (isLatest()) box.replaceChildren(...failureOf(problem, fields));
+      if (isLatest()) box.replaceChildren(...failureOf(problem, fields, invalidText()));
     }
   }
 
@@ -35,7 +37,7 @@ export function livePreview({ form, job, signal }) {
     if (!form.when.control.value.trim()) return [note(`Enter a ${form.isOnce ? "time" : "schedule"} to preview it.`)];
     await parseTimes(fields);
     const timing = bodyOf(fields);
-    if (timing === null) return [element("p", { class: "text-bad" }, "Invalid schedule.")];
+    if (timing === null) return [element("p", { class: "text-bad" }, invalidText())];
     const options = { query: { n: TICKS, job_id: job.job_id }, body: { ...rest, ...timing }, signal };
     const preview = await (await request("POST", "/v1/jobs:preview", options)).json();
     if (isLatest()) for (const field of fields) field.showError(null);
@@ -53,8 +55,8 @@ export function livePreview({ form, job, signal }) {
   return { refresh: load, root: element("section", { class: "card aside", "aria-label": "Schedule preview" }, element("h2", {}, "Preview"), box) };
 }
 
-function failureOf(problem, fields) {
+function failureOf(problem, fields, invalidText) {
   const isInvalid = showAtFields(fields, problem.errors).length < problem.errors.length;
   const details = problem.errors.map(({ path, message }) => `${path} ${message}`).join("; ");
-  return [element("p", { class: "text-bad" }, isInvalid ? "Invalid schedule." : "No preview is available."), element("p", { class: "soft" }, details || problem.message)];
+  return [element("p", { class: "text-bad" }, isInvalid ? invalidText : "No preview is available."), element("p", { class: "soft" }, localizeTimes(details || problem.message))];
 }

@@ -57,7 +57,7 @@ class DeadList {
 
   constructor(page) {
     this.#signal = page.signal;
-    this.filters = teamFilterBar(page, [jobField(page), { name: "cause", label: "Cause", placeholder: "HTTP 503" }], () => {
+    this.filters = teamFilterBar(page, [jobField(page), { name: "cause", label: "Cause" }], () => {
       this.#drawn = null;
       this.root.replaceChildren(loading("dead runs"));
       this.actions.replaceChildren();

@@ -26,12 +26,12 @@ const FILTERS = [
     failing: "Failing",
     late: "Late",
     quarantined: "Quarantined",
-    new: "No result yet",
+    new: "No success yet",
     healthy: "Healthy",
   }),
   choice("state", "State", { "": "Any state", active: "Active", paused: "Paused" }), // A paused job's health can be failing.
   { name: "team", label: "Team" },
-  { name: "label", label: "Labels", placeholder: "Labels: env=prod", multiple: true },
+  { name: "label", label: "Labels", multiple: true },
   choice("sort", "Sort by", { "": "Oldest first", name: "By name", "-name": "By name, Z to A", next_run_at: "By next run" }),
 ];
 /** The API's other filters. Each is shown only if the URL has it. */
@@ -55,11 +55,16 @@ export function showJobs(page) {
   const clear = element("button", { type: "button", class: "quiet", hidden: true, on: { click: filters.clear } }, "Clear filters");
   const more = element("button", { type: "button", hidden: true, on: { click: showMore } });
   let result = noJobs();
+  let previousHealth = filters.values().health;
   let pages = 1;
   let loader = new AbortController();
   let refreshAt = Infinity;
 
-  function restart() {
+  function restart({ health, finished }) {
+    const isNewHealth = health !== undefined && health !== previousHealth;
+    previousHealth = health;
+    // A one-off job that has failed is finished, and still needs attention.
+    if (isNewHealth && finished === undefined) return filters.set({ finished: "any" });
     pages = 1;
     selection.reset(); // Never act on jobs that the user no longer sees.
     more.hidden = true;

@@ -140,7 +140,7 @@ function attentionOf(overview, team) {
     "span",
     { class: "soft counts" },
     dead ? element("a", { href: pageUrl("/ui/dead", { team }), "data-key": "dead" }, count(dead, "dead run")) : null,
-    others.map((health) => link(health, count(jobs[health], `${health} job`))),
+    others.map((health) => link(health, health === "new" ? `${count(jobs.new, "job")} without a success` : count(jobs[health], `${health} job`))),
   );
   const total = UNHEALTHY.reduce((sum, health) => sum + jobs[health], 0);
   if (total === 0 && outages.length === 0) {

@@ -176,7 +176,7 @@ class RunList {
       const link = { href: `/ui/runs?${query}`, title: `Filter by this ${field}`, "data-key": `${field} ${run.run_id}` };
       return element("a", { ...link, ...attributes }, run[field]);
     };
-    const notes = [run.kind === "scheduled" ? null : run.kind, run.attempt > 1 ? `attempt ${run.attempt}` : null].filter(Boolean);
+    const notes = [run.dismissed && "dismissed", run.kind === "scheduled" ? null : run.kind, run.attempt > 1 ? `attempt ${run.attempt}` : null].filter(Boolean);
     const delayMs = startDelayOf(run);
     const reason = [reasonOf(run), run.count > 1 ? `(${count(run.count, "tick")})` : null].filter(Boolean).join(" ");
     const subject = `the run of ${name} due ${formatTime(run.due_at)}`;

@@ -119,8 +119,8 @@ def test_each_command_records_its_subject(driver: Driver) -> None:
     token = Token(token_id="T", name="ci", role="viewer", team="t", digest=b"d" * 32)
     begin = c.StartBackfill(**now, backfill_id="b", job_id="B", from_ms=1, to_ms=9)
     cases: list[tuple[c.Command, tuple[Any, ...]]] = [
-        (c.CancelRun(**now, run_id=run_id), ("cancel_run", run_id, None, "t", None, None, "ok")),
-        (c.Redrive(**now, run_id=run_id), ("redrive", run_id, None, "t", None, None, "illegal_state")),
+        (c.CancelRun(**now, run_id=run_id), ("cancel_run", run_id, "job A", "t", None, None, "ok")),
+        (c.Redrive(**now, run_id=run_id), ("redrive", run_id, "job A", "t", None, None, "illegal_state")),
         (c.PauseJob(**now, job_id="A", expected_version=1), ("pause_job", "A", "job A", "t", 1, 2, "ok")),
         (begin, ("start_backfill", "b", "job B", "t", 1, 1, "ok")),
         (c.CancelBackfill(**now, backfill_id="b"), ("cancel_backfill", "b", None, "t", None, None, "ok")),
