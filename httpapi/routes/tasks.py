@@ -9,7 +9,7 @@ from httpapi.formats.operations import Response
 from httpapi.framework import scopes
 from httpapi.framework.respond import json_response
 from httpapi.framework.routing import Routes
-from node.interface.tasks import Owner, PurgedResponse
+from node.interface.tasks import Owner, PurgedResponse, PurgeScope
 from node.service.scheduler import Scheduler
 from statemachine.model.fields import doc
 from statemachine.model.limits import DETAIL_LENGTH_MAX
@@ -33,11 +33,10 @@ class PauseTaskBody(ResumeTaskBody, frozen=True, kw_only=True, forbid_unknown_fi
     ] = None
 
 
-class PurgeTaskBody(ResumeTaskBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class PurgeTaskBody(PurgeScope, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to delete the waiting calls of a task."""
 
-    future: Annotated[bool, doc("Also delete the calls that are not due yet.")] = False
-    cursor: Annotated[str | None, doc("The `next_cursor` of the previous response.")] = None
+    team: Owner = None
 
 
 @route(
@@ -89,4 +88,4 @@ async def purge_task(api: Scheduler, application: str, task: str, body: PurgeTas
     response's `next_cursor` as `cursor`.
     """
     team = scopes.one_team(body.team)
-    return json_response(await api.tasks.purge(team, application, task, future=body.future, cursor=body.cursor))
+    return json_response(await api.tasks.purge(team, application, task, body))

@@ -15,7 +15,7 @@ from node.interface.explanations import Explanation, Finding, Severity
 from node.policy.pending_reasons import obstacles_in
 from statemachine.model.health import WRONG_NEXT_TICK
 from statemachine.model.limits import LAST_TICKS_MAX
-from statemachine.model.records import FINAL_STATES, Job, JobError, Run, RunKind, RunState
+from statemachine.model.records import FINAL_STATES, Job, JobError, Run, RunKind, RunState, Wait
 from statemachine.queries.read_view import ReadView
 
 _STOPPED = {
@@ -143,6 +143,8 @@ def _unmet_requirements(evidence: Evidence) -> Iterator[Finding]:
     if job.deleted_ms is not None or evidence.view.first_unrecorded_ms(job.job_id) is None:
         return
     yield from missing_requirements(evidence)
+    if job.group is not None and (group := evidence.view.group(job.team, job.group)) is not None and group.paused:
+        yield wait_finding(evidence, Wait(cause="group_paused", at_ms=evidence.now_ms, about=job.group))
     if unmet := obstacles_in(evidence.view).unmet_requirement(job.team, job.run_on, job.target_type):
         yield wait_finding(evidence, unmet)
 

@@ -247,10 +247,22 @@ class UnhealthyTaskResponse(ResponseBody, frozen=True, kw_only=True):
     last_failure: Annotated[TaskFailureResponse | None, doc("The task's last attempt that failed, or null.")]
 
 
+class PurgeScope(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The calls that a purge deletes."""
+
+    future: Annotated[bool, doc("Also delete the calls that are not due yet.")] = False
+    as_of: Annotated[
+        Count | None, doc("The `as_of` of an earlier response. Calls that were scheduled or fell due after it stay.")
+    ] = None
+    dry_run: Annotated[bool, doc("Only count the calls.")] = False
+    cursor: Annotated[str | None, doc("The `next_cursor` of the previous response.")] = None
+
+
 class PurgedResponse(ResponseBody, frozen=True, kw_only=True):
     """The progress of a purge."""
 
-    deleted: Annotated[Count, doc("Calls that this request has deleted.")]
+    deleted: Annotated[Count, doc("Calls that this request has deleted, or would delete.")]
+    as_of: Annotated[Count, doc("Send this in later requests, so that they leave newer calls alone.")]
     next_cursor: Annotated[str | None, doc("Send this as `cursor` to continue, or null at the end.")]
 
 

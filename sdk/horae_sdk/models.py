@@ -2621,7 +2621,9 @@ class PurgedResponse(TypedDict):
     """The progress of a purge."""
 
     deleted: int
-    """Calls that this request has deleted."""
+    """Calls that this request has deleted, or would delete."""
+    as_of: int
+    """Send this in later requests, so that they leave newer calls alone."""
     next_cursor: str | None
     """Send this as `cursor` to continue, or null at the end."""
 

@@ -122,6 +122,7 @@ def test_retry_after_a_lost_response_is_neither_a_conflict_nor_a_second_action(g
     screen.see("Saved.")
     press_twice("Run now", "main")
     screen.see("Run of renamed", "h1")
+    assert "safe to retry" not in screen.text()
     assert len(guarded.call("GET", f"/v1/jobs/{job_id}/runs")["items"]) == 1
     assert guarded.backend.jobs()[0].version == 2
 

@@ -116,7 +116,7 @@ def test_redrive_takes_only_the_confirmed_runs_also_after_a_lost_response(
     backend.finish(again, outcome="failed", detail="HTTP 503")
     screen.driver.execute_script("window.isLosing = false")
     screen.press("Redrive", "dialog")
-    screen.see("3 runs redriven. 2 runs had already left the list.", ".toast")
+    screen.see("5 runs redriven: 2 by the try that got no answer", ".toast")
     assert {run_id for run_id in (due_earlier, *runs) if backend.run(run_id).state == "dead"} == {due_earlier, again}
 
 
@@ -128,7 +128,7 @@ def test_confirmation_counts_the_lost_runs(site: Guarded) -> None:
     backend.expire_session()
     screen.open("/ui/dead")
     screen.press("Redrive all: team default")
-    screen.see("1 lost run may already", "dialog")
+    screen.see("1 lost or timed-out run may already", "dialog")
 
 
 def test_open_group_follows_a_colleague_and_keeps_the_focus(site: Guarded) -> None:

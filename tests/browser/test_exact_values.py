@@ -31,3 +31,12 @@ def test_editing_one_word_preserves_the_rest_of_the_field(
     screen.press("Save")
     screen.see("Saved.")
     assert node.call("GET", f"/v1/jobs/{job_id}")["target"] == target | after
+
+
+def test_editing_a_body_keeps_its_carriage_returns(screen: Screen, node: DevNode) -> None:
+    job_id = node.create("exact-body", target={"type": "http", "url": "http://127.0.0.1:9/", "body": "a\r\nold\r\n"})
+    screen.open(f"/ui/jobs/{job_id}/edit")
+    screen.fill("Body", str(screen.field("Body").get_property("value")).replace("old", "new"))
+    screen.press("Save")
+    screen.see("Saved.")
+    assert node.call("GET", f"/v1/jobs/{job_id}")["target"]["body"] == "a\r\nnew\r\n"

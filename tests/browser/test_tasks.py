@@ -63,8 +63,11 @@ def test_one_bug_is_one_row_and_its_task_is_paused_and_purged(screen: Screen, no
     screen.press("Pause default/shop/remind")
     screen.see("paused", "[data-title=Health]")
     screen.press("Purge default/shop/remind")
+    screen.see("Delete 1 waiting call", "dialog")
+    late = node.create("shop.remind.late", **call)
     screen.press("Purge", "dialog")
     screen.see("1 call deleted.")
+    node.call("DELETE", f"/v1/jobs/{late}")  # It was not confirmed, so it is still there.
     screen.press("Resume default/shop/remind")
     screen.see("Resumed remind.")
     screen.click("main a[href*='task=remind']")

@@ -7,7 +7,7 @@ from selenium.webdriver.common.keys import Keys
 
 from tests.support.browser.guarded import Guarded
 
-ARGS = '{"ids":[1234567890123456789,2],"ten":10.0,"price":1.10,"none":null}'
+ARGS = r'{"ids":[1234567890123456789,2],"ten":10.0,"price":1.10,"none":null,"20":"\":","10":{"_":1}}'
 TICKS = "return [...document.querySelectorAll('#preview .ticks li > :first-child')].map((e) => e.dateTime.slice(5, 10))"
 
 
@@ -43,6 +43,7 @@ def test_json_keeps_its_numbers_and_nulls_from_the_form_to_the_job(berlin: Guard
 
     screen.press("Edit")
     screen.fill("Name", "renamed")
+    berlin.call("POST", "/v1/jobs/exact:pause", {})  # A pause is no conflict.
     screen.press("Save")
     screen.see("renamed", "h1")
     assert berlin.backend.jobs()[0].args.decode() == edited

@@ -14,7 +14,8 @@ from node.base.wording import plural
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient
 
-LOST = "attempt lost"
+UNKNOWN_RESULTS = ("attempt lost", "timeout", "run timeout")
+"""The causes that leave open what the target has done."""
 
 
 class Confirmed(NamedTuple):
@@ -32,8 +33,8 @@ async def confirmed_runs(client: AsyncClient, scope: Json, cause: str | None, *,
         await _fail_if_misspelt(client, scope, cause)
     if total and question is not None:
         click.echo(group_table(page["items"]), err=True)
-        if lost := sum(group["count"] for group in page["items"] if group["cause"] == LOST):
-            click.echo(f"{plural(lost, 'lost run')} may already have done the work.", err=True)
+        if lost := sum(group["count"] for group in page["items"] if group["cause"] in UNKNOWN_RESULTS):
+            click.echo(f"{plural(lost, 'lost or timed-out run')} may already have done the work.", err=True)
         click.confirm(f"{question} {plural(total, 'dead run')}?", abort=True, err=True)
     return Confirmed(total, {**scope, "cause": cause, "as_of": page["as_of"]})
 

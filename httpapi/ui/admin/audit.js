@@ -54,7 +54,7 @@ function showEntries(page, verbs) {
   actions.sort(([, first], [, second]) => first.localeCompare(second));
   showList(page, {
     title: "Audit log",
-    intro: "The changes that were applied or refused, newest first. Request bodies are not recorded.",
+    intro: "The changes that were applied, or refused for a conflict, newest first. Invalid and forbidden requests are not listed.",
     path: "/v1/audit",
     filters: [
       { name: "verb", label: "Action", type: "select", options: [["", "All actions"], ...actions] },

@@ -9,8 +9,6 @@ import { FieldError, FormField } from "../form/form_field.js";
 import { grid, zones } from "../form/layout.js";
 import { specsOf } from "../form/schema.js";
 
-const CHANGED = "Someone else changed this after you loaded it, so your change was not applied. Close this dialog and try again.";
-
 /** Show a modal dialog. It is removed from the document when it closes, or when the user leaves the page. */
 export function showDialog(page, title, ...content) {
   const id = uniqueId("dialog");
@@ -103,6 +101,6 @@ async function conditional(method, path, { body, query }, version, errors) {
   try {
     await write(method, path, body, { query, version: version === undefined ? null : `"${version}"` });
   } catch (problem) {
-    throw problem.status === 412 ? new Problem({ status: 412, detail: CHANGED, errors }) : problem;
+    throw problem.status === 412 ? new Problem({ status: 412, detail: problem.message, errors }) : problem;
   }
 }

@@ -4,7 +4,8 @@ import { write } from "../lib/api.js";
 import { count } from "../lib/format.js";
 import { confirmAction, toast } from "./dialogs.js";
 
-const LOST = "attempt lost";
+/** The causes that leave open what the target has done. */
+const UNKNOWN_RESULTS = ["attempt lost", "timeout", "run timeout"];
 const ACTIONS = {
   Redrive: {
     path: "/v1/runs:redrive",
@@ -22,7 +23,7 @@ const ACTIONS = {
  * `listing` is the response of /v1/dead-run-groups that counted them, and `changed` is called after each try. */
 export function confirmBulk(verb, { scope, name, listing, changed }) {
   const action = ACTIONS[verb];
-  const progress = { total: listing.total_runs, done: 0, refused: 0, cursor: null };
+  const progress = { total: listing.total_runs, done: 0, refused: 0, cursor: null, hasUnansweredTry: false };
   const message = [action.effect, verb === "Redrive" && lostWarning(listing), "Runs that die from now on are left alone."];
   return confirmAction({
     title: `${verb} ${count(listing.total_runs, "dead run")} of ${name}?`,
@@ -33,9 +34,9 @@ export function confirmBulk(verb, { scope, name, listing, changed }) {
 }
 
 function lostWarning({ items, next_cursor: hasMore }) {
-  if (hasMore) return "A lost run may already have done its work.";
-  const lost = items.filter((group) => group.cause === LOST).reduce((sum, group) => sum + group.count, 0);
-  return lost > 0 && `${count(lost, "lost run")} may already have done the work.`;
+  if (hasMore) return "A lost or timed-out run may already have done its work.";
+  const lost = items.filter((group) => UNKNOWN_RESULTS.includes(group.cause)).reduce((sum, group) => sum + group.count, 0);
+  return lost > 0 && `${count(lost, "lost or timed-out run")} may already have done the work.`;
 }
 
 /** Send the remaining pages. `progress` outlives a failure, so that the next try continues and counts on. */
@@ -48,6 +49,7 @@ async function sendPages(action, body, progress) {
       progress.cursor = response.next_cursor;
     } while (progress.cursor);
   } catch (problem) {
+    progress.hasUnansweredTry ||= problem.outcome === "indefinite";
     const done = `${progress.done.toLocaleString("en-GB")} of ${count(progress.total, "run")} ${action.done}`;
     problem.message = `Stopped with at least ${done}. ${problem.message}`;
     throw problem;
@@ -55,13 +57,15 @@ async function sendPages(action, body, progress) {
   report(action, progress);
 }
 
-function report(action, { total, done, refused }) {
-  // Someone else has handled these, or a try whose response was lost.
+function report(action, { total, done, refused, hasUnansweredTry }) {
   const gone = total - done - refused;
+  const isUnsure = hasUnansweredTry && gone > 0;
   const sentences = [
-    `${count(done, "run")} ${action.done}.`,
+    isUnsure
+      ? `${count(done + gone, "run")} ${action.done}: ${gone.toLocaleString("en-GB")} by the try that got no answer, unless someone else was quicker.`
+      : `${count(done, "run")} ${action.done}.`,
     refused > 0 && `${count(refused, "run")} could not be redriven; redrive one to see why.`,
-    gone > 0 && `${count(gone, "run")} had already left the list.`,
+    gone > 0 && !isUnsure && `${count(gone, "run")} had already left the list.`,
   ];
   toast(sentences.filter(Boolean).join(" "), refused > 0 ? "warn" : "good");
 }

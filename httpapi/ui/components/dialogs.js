@@ -74,11 +74,14 @@ export function toast(message, tone = "good") {
   for (const earlier of toasts.querySelectorAll(".tone-bad")) if (earlier.isEqualNode(note)) earlier.remove();
   toasts.append(note);
   if (!close) setTimeout(remove, TOAST_MS);
+  return note;
 }
 
 /** Report a failed action that has no open dialog or form to show it in. */
 export function toastFailure(problem) {
-  toast(errorText(problem), "bad");
+  const note = toast(errorText(problem), "bad");
+  // Its advice to retry would now cause a second action.
+  if (problem.outcome === "indefinite") document.addEventListener("write-confirmed", () => note.remove(), { once: true });
 }
 
 /** Run `act` when the button is clicked, and show any error in a toast. Returns the button. */

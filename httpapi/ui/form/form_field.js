@@ -2,7 +2,7 @@
 
 import { element, uniqueId } from "../lib/dom.js";
 import { localizeTimes } from "../lib/format.js";
-import { JsonText } from "../lib/json.js";
+import { formatJson, JsonText } from "../lib/json.js";
 import { TimeInput } from "../components/time_input.js";
 
 /** An invalid field value. The message is shown next to the field. */
@@ -58,9 +58,10 @@ export class FormField {
   }
 }
 
-/** Return true if a list or map would not survive a round trip through one entry per line. */
+/** Return true if a value would not survive a round trip through the lines of a text area. */
 function isLostInLines(spec, value) {
   const breaks = (text) => /[\r\n]/.test(text);
+  if (spec.kind === "long") return value?.includes("\r") ?? false; // A text area turns CRLF into LF.
   if (spec.isList) return (value ?? []).some((item) => item === "" || breaks(item));
   if (spec.kind !== "pairs") return false;
   return Object.entries(value ?? {}).some((pair) => pair[0].includes("=") || pair.some((part) => part !== part.trim() || breaks(part)));
@@ -117,7 +118,7 @@ const WRITERS = {
   duration: plain,
   lines: (value) => (Array.isArray(value) ? value.join("\n") : plain(value)),
   pairs: (value) => Object.entries(value ?? {}).map(([name, one]) => `${name}=${one}`).join("\n"),
-  json: (value) => (value === null ? "" : JSON.stringify(value, null, 2)),
+  json: (value) => (value === null ? "" : formatJson(value)),
 };
 
 const READERS = {

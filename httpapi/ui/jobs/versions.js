@@ -3,6 +3,7 @@
 import { element } from "../lib/dom.js";
 import { jobPath, read, write } from "../lib/api.js";
 import { timeElement } from "../lib/format.js";
+import { toJson } from "../lib/json.js";
 import { may } from "../lib/identity.js";
 import { confirmAction, withAction } from "../components/dialogs.js";
 import { place } from "../components/view.js";
@@ -95,6 +96,6 @@ function diffOf(changes) {
 
 function valueOf(tag, value) {
   if (value === undefined || value === null) return "not set";
-  const text = JSON.stringify(value);
+  const text = toJson(value);
   return element(tag, {}, text.length > VALUE_LENGTH_MAX ? `${text.slice(0, VALUE_LENGTH_MAX)}…` : text);
 }

@@ -11,6 +11,7 @@ import { withPrefix } from "./urls.js";
 export const LIST_LIMIT_MAX = 500;
 /** Longer than the node itself waits: for a quorum, and then for a change to take effect. */
 const TIMEOUT_MS = 30000;
+const CHANGED = "Someone else changed this after you loaded it, so your change was not applied. Look at it again, and then repeat yours.";
 
 export class Problem extends Error {
   /** `errors` is a list of {path, message}. `outcome` is "indefinite" if a failed write may have been applied. */
@@ -56,7 +57,7 @@ let openApi = null;
 
 /** Return the OpenAPI document, which is loaded once. */
 export async function loadOpenApi(signal) {
-  openApi ??= (await read("/openapi.json", { signal })).body;
+  openApi ??= await (await request("GET", "/openapi.json", { signal })).json();
   return openApi;
 }
 
@@ -90,13 +91,6 @@ export function write(method, path, body, { query, version = null, key = null, s
       throw problem;
     }
   });
-}
-
-/** Send a bulk request until it has no cursor, and return a function that sums a field of the responses. */
-export async function writeAll(path, body) {
-  const responses = [await write("POST", path, body)];
-  while (responses.at(-1).next_cursor) responses.push(await write("POST", path, { ...body, cursor: responses.at(-1).next_cursor }));
-  return (name) => responses.reduce((sum, response) => sum + response[name], 0);
 }
 
 /** Send a request and return its successful response. On 401, prompt for a token and retry, unless `prompt` is false.
@@ -134,7 +128,7 @@ async function overNetwork(part, { method, signal }) {
 async function problemOf(response, method) {
   const body = await response.json().catch(() => ({}));
   const defaults = { 401: "A token is required.", 403: "The token does not permit this action.", 404: "Not found." };
-  const detail = body.detail || defaults[response.status] || `The node returned status ${response.status}.`;
+  const detail = (response.status === 412 && CHANGED) || body.detail || defaults[response.status] || `The node returned status ${response.status}.`;
   // The error page of a proxy does not say whether the node got the request.
   const outcome = method !== "GET" && response.status >= 500 ? "indefinite" : null;
   return new Problem({ outcome, ...body, status: response.status, detail });

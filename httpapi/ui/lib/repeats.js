@@ -18,7 +18,9 @@ export async function withIdempotencyKey(path, request, send) {
   const key = isRepeat ? earlier.key : newIdempotencyKey();
   unconfirmed.delete(resource);
   try {
-    return await send(key, isRepeat);
+    const result = await send(key, isRepeat);
+    if (isRepeat) document.dispatchEvent(new Event("write-confirmed"));
+    return result;
   } catch (problem) {
     if (isRepeat || problem.outcome === "indefinite") unconfirmed.set(resource, { request, key, sentAt: Date.now() });
     throw problem;

@@ -15,6 +15,7 @@ import { failure, loading } from "../components/view.js";
 
 /** A request has these fields only to carry a job over from elsewhere. */
 const PROGRESS_FIELDS = ["runs_used", "finished", "previous_success_due_at"];
+const MODIFIED = "The job was modified after you opened it. Reload the page and make your change again.";
 
 async function loadSpecs(signal) {
   return jobFields((await loadOpenApi(signal)).components.schemas);
@@ -59,13 +60,13 @@ export async function showEdit(page) {
   page.title("Edit job");
   page.show(page.heading, loading("the job"));
   try {
-    const [{ body: job, version }, specs] = await Promise.all([read(jobPath(page.id), { signal: page.signal }), loadSpecs(page.signal)]);
+    const [{ body: job }, specs] = await Promise.all([read(jobPath(page.id), { signal: page.signal }), loadSpecs(page.signal)]);
     page.title(`Edit ${job.name}`);
     page.show(
       element("p", { class: "crumbs" }, element("a", { href: "/ui/jobs" }, "Jobs"), " / ", element("a", { href: jobUrl(page.id) }, job.name)),
       element("div", { class: "head" }, page.heading),
       ...managedWarning(job),
-      editForm(page, specs, job, version).root,
+      editForm(page, specs, job).root,
     );
   } catch (problem) {
     if (!page.signal.aborted) page.show(page.heading, failure(problem, () => showEdit(page)));
@@ -80,18 +81,13 @@ function managedWarning({ source, team, name }) {
   return [element("p", { class: "notice", role: "note" }, text)];
 }
 
-function editForm(page, specs, job, version) {
+function editForm(page, specs, job) {
   let before = null;
   const save = async (body) => {
     if (toJson(body) === toJson(before)) {
       toast("No changes to save.", "calm");
     } else {
-      try {
-        showResult("Saved", await write("PUT", jobPath(page.id), edited(job, before, body), { version }));
-      } catch (problem) {
-        if (problem.status !== 412) throw problem;
-        throw new Problem({ status: 412, detail: "The job was modified after you opened it. Reload the page and make your change again." });
-      }
+      showResult("Saved", await replace(job, edited(job, before, body)));
     }
     if (!page.signal.aborted) page.go(jobUrl(page.id));
   };
@@ -99,6 +95,21 @@ function editForm(page, specs, job, version) {
   before = form.body;
   page.onZoneChange = () => form.showInZone();
   return form;
+}
+
+/** Replace the definition of `job`, unless it has another by now. A pause or a resume makes a version too, but no conflict. */
+async function replace(job, definition) {
+  const put = (version) => write("PUT", jobPath(job.job_id), definition, { version: `"${version}"` });
+  try {
+    return await put(job.version);
+  } catch (problem) {
+    if (problem.status !== 412) throw problem;
+    const { body: current } = await read(jobPath(job.job_id));
+    const diff = await read(jobPath(job.job_id, "/diff"), { query: { from_version: job.version, to_version: current.version } }).catch(() => null);
+    if (diff?.body.changes.length !== 0) throw new Problem({ status: 412, detail: MODIFIED });
+    job.version = current.version; // A repeat of the save must be the same request.
+    return put(job.version);
+  }
 }
 
 /** Return the whole job with the form's changes. A merge patch would not do, because it cannot put a null into `args`. */

@@ -11,6 +11,7 @@ import { remedyButtons } from "../jobs/remedies.js";
 import { versionsPanel } from "../jobs/versions.js";
 import { pageUrl, runUrl } from "../lib/urls.js";
 import { identity } from "../lib/identity.js";
+import { formatJson } from "../lib/json.js";
 import { liveRuns } from "../lib/live.js";
 import { previewOf } from "../components/preview.js";
 import { badge, healthBadge } from "../components/states.js";
@@ -183,7 +184,7 @@ function seconds(value) {
 /** Create the settings panel. It is created once per job version, so that it stays open across redraws. */
 function settingsOf(job, open) {
   const definition = Object.fromEntries(Object.entries(job).filter(([name]) => !STATUS_FIELDS.includes(name)));
-  const text = element("pre", { class: "json", tabindex: "0" }, JSON.stringify(definition, null, 2));
+  const text = element("pre", { class: "json", tabindex: "0" }, formatJson(definition));
   return element("details", { open }, element("summary", { "data-key": "definition" }, "All settings"), text);
 }
 

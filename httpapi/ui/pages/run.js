@@ -5,6 +5,7 @@ import { jobUrl, runUrl } from "../lib/urls.js";
 import { read, runPath, write } from "../lib/api.js";
 import { coalesce } from "../lib/clock.js";
 import { withAction, toast } from "../components/dialogs.js";
+import { formatJson } from "../lib/json.js";
 import { liveRuns } from "../lib/live.js";
 import { may } from "../lib/identity.js";
 import { remedyButtons } from "../jobs/remedies.js";
@@ -164,7 +165,7 @@ function factsCard(run) {
 }
 
 function resultCard(result) {
-  const text = element("pre", { class: "json", tabindex: "0" }, JSON.stringify(result, null, 2));
+  const text = element("pre", { class: "json", tabindex: "0" }, formatJson(result));
   return element("section", { class: "card", "aria-label": "Result" }, element("h2", {}, "Result"), text);
 }
 

@@ -2,7 +2,7 @@
 
 import { element } from "../lib/dom.js";
 import { jobUrl, runUrl } from "../lib/urls.js";
-import { read, write, writeAll } from "../lib/api.js";
+import { read, write } from "../lib/api.js";
 import { may } from "../lib/identity.js";
 import { count, duration, timeElement } from "../lib/format.js";
 import { confirmAction, toast } from "../components/dialogs.js";
@@ -45,13 +45,18 @@ export function showTasks(page) {
     toast(isPaused ? `Resumed ${task.name}.` : `Paused ${task.name}. Its runs wait until you resume it.`);
   }
 
-  function purge(application, task) {
+  async function purge(application, task) {
+    const path = taskPath(application, task, ":purge");
+    const { total, asOf } = await purgeAll(path, { team: application.team, dry_run: true });
+    if (total === 0) return toast(`No call of ${task.name} is waiting. A purge leaves jobs that were not scheduled as calls.`, "calm");
+    let tries = 0;
     const act = async () => {
-      const sum = await writeAll(taskPath(application, task, ":purge"), { team: application.team }).finally(reload);
-      toast(`${count(sum("deleted"), "call")} deleted.`);
+      tries += 1;
+      const deleted = await purgeAll(path, { team: application.team, as_of: asOf }).finally(reload);
+      toast(`${count(deleted.total, "call")} deleted${tries > 1 ? ", besides those of the earlier try" : ""}.`);
     };
-    const message = "Calls that wait for a worker or a retry are deleted and never run. Running, dead and future calls stay.";
-    confirmAction({ title: `Delete the waiting calls of ${task.name}?`, message, verb: "Purge", danger: true, act });
+    const message = "They wait for a worker or a retry, and will never run. Running, dead and future calls stay, and so do calls that arrive from now on.";
+    confirmAction({ title: `Delete ${count(total, "waiting call")} of ${task.name}?`, message, verb: "Purge", danger: true, act });
   }
 
   /** Count the runs again, because the table's number comes without an `as_of`. */
@@ -79,6 +84,16 @@ export function showTasks(page) {
   }
 }
 
+/** Send all requests of a purge. Return the number of calls, and the time that bounds them. */
+async function purgeAll(path, body) {
+  const progress = { total: 0, asOf: body.as_of, cursor: null };
+  do {
+    const response = await write("POST", path, { ...body, as_of: progress.asOf, cursor: progress.cursor });
+    Object.assign(progress, { total: progress.total + response.deleted, asOf: response.as_of, cursor: response.next_cursor });
+  } while (progress.cursor !== null);
+  return progress;
+}
+
 function taskPath(application, task, rest) {
   return `/v1/applications/${encodeURIComponent(application.name)}/tasks/${encodeURIComponent(task.name)}${rest}`;
 }
@@ -96,7 +111,7 @@ function isOffered(task, team) {
 
 function taskColumns({ name: application, team, release }) {
   const runsLink = (task) => link("/ui/runs", { team, application, task: task.name }, element("strong", {}, task.name));
-  const causes = (task) => task.dead_causes.map(({ cause, runs }) => link("/ui/dead", { team }, `${number(runs)} ${cause}`));
+  const causes = (task) => task.dead_causes.map(({ cause, runs }) => link("/ui/dead", { team, cause }, `${number(runs)} ${cause}`));
   const flagged = (value, isBad) => element("span", { class: isBad && "text-bad" }, number(value));
   return [
     { title: "Task", class: "column-list column-time", cell: (task) => [runsLink(task), release && !task.declared && soft("in no live release")] },

@@ -2,7 +2,7 @@
 
 from node.interface.errors import NotFound
 from node.interface.jobs import JobFilter
-from node.interface.tasks import PurgedResponse
+from node.interface.tasks import PurgedResponse, PurgeScope
 from node.policy.keys import is_waiting
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import in_turns
@@ -34,22 +34,30 @@ class TaskControls(BaseService):
         command = ResumeTask(now_ms=self._clock.wall_ms(), team=team, application=application, task=task)
         await self._propose(command)
 
-    async def purge(
-        self, team: str, application: str, task: str, *, future: bool, cursor: str | None
-    ) -> PurgedResponse:
-        """Delete the next few calls that wait for a worker or a retry and, with `future`, those that are not due."""
+    async def purge(self, team: str, application: str, task: str, scope: PurgeScope) -> PurgedResponse:
+        """Delete the next few calls that wait for a worker or a retry, or only count them."""
+        cursor = scope.cursor
         if cursor is None:
             await self._require(team, application, task)
         key = task_key(application_key(team, application), task)
         where = JobFilter(team=team, prefix=task_job_name(application, task, ""), calls=True)
         page = await self._jobs.list(where=where, limit=PURGE_PAGE, cursor=cursor)
         now_ms = self._clock.wall_ms()
-        calls = (one.job for one in page.items if task_key_for(one.job) == key)  # The prefix ignores case.
+        as_of_ms = now_ms if scope.as_of is None else min(scope.as_of, now_ms)
+
+        def is_selected(job: Job) -> bool:
+            is_of_task = task_key_for(job) == key  # The prefix ignores case.
+            return is_of_task and job.updated_ms <= as_of_ms and (scope.future or _is_due(job, as_of_ms))
+
         async with self._reads.scan_at(0) as (view, _):
-            jobs = [job async for job in in_turns(calls) if (future or _is_due(job, now_ms)) and is_waiting(view, job)]
+            calls = (one.job for one in page.items if is_selected(one.job))
+            jobs = [job async for job in in_turns(calls) if is_waiting(view, job)]
+        deleted = len(jobs) if scope.dry_run else await self._delete(jobs, now_ms)
+        return PurgedResponse(deleted=deleted, as_of=as_of_ms, next_cursor=page.next_cursor)
+
+    async def _delete(self, jobs: list[Job], now_ms: int) -> int:
         deletes = [DeleteJob(now_ms=now_ms, job_id=job.job_id, expected_version=job.version) for job in jobs]
-        replies = await in_slices(self._proposer.propose, deletes)
-        return PurgedResponse(deleted=sum(reply.code == "ok" for reply in replies), next_cursor=page.next_cursor)
+        return sum(reply.code == "ok" for reply in await in_slices(self._proposer.propose, deletes))
 
     async def _propose(self, command: PauseTask | ResumeTask) -> None:
         reply = await self._proposer.propose(command)

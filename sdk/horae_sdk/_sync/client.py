@@ -775,15 +775,30 @@ class Client:
         """End the pause of a task."""
         self._task_action(application, task, ":resume", without_none(team=team))
 
-    def purge_task(self, application: str, task: str, team: str | None = None, *, future: bool = False) -> int:
-        """Delete the task's calls that wait and, with `future`, those that are not due. Return their number."""
-        deleted, cursor = 0, None
+    def purge_task(
+        self, application: str, task: str, team: str | None = None, *, future: bool = False, as_of: int | None = None
+    ) -> int:
+        """Delete the task's calls that wait and, with `future`, those that are not due. Return their number.
+
+        With the `as_of` of `preview_purge`, newer calls stay.
+        """
+        return (self._purge(application, task, {"team": team, "future": future, "as_of": as_of}))["deleted"]
+
+    def preview_purge(
+        self, application: str, task: str, team: str | None = None, *, future: bool = False
+    ) -> models.PurgedResponse:
+        """Count the calls that `purge_task` would delete."""
+        return self._purge(application, task, {"team": team, "future": future, "dry_run": True})
+
+    def _purge(self, application: str, task: str, body: Mapping[str, Any]) -> models.PurgedResponse:
+        deleted = 0
         while True:
-            body = without_none(team=team, future=future, cursor=cursor)
-            page = self._decode(self._task_action(application, task, ":purge", body), read_only=False)
-            deleted, cursor = deleted + page["deleted"], page["next_cursor"]
-            if cursor is None:
-                return deleted
+            response = self._task_action(application, task, ":purge", without_none(**body))
+            page = self._decode(response, read_only=False)
+            deleted += page["deleted"]
+            if page["next_cursor"] is None:
+                return {"deleted": deleted, "as_of": page["as_of"], "next_cursor": None}
+            body = {**body, "as_of": page["as_of"], "cursor": page["next_cursor"]}
 
     def _task_action(self, application: str, task: str, action: str, body: Mapping[str, Any]) -> bytes:
         headers = {"Content-Type": "application/json"}

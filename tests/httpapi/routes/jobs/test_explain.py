@@ -49,3 +49,13 @@ async def test_team_token_cannot_ask_about_another_teams_run(api: TestClient, ba
     headers = await backend.auth("viewer", "red")
     for query, status in (({}, 200), ({"run_id": other}, 404), ({"run_id": other, "at": instant(NOW_MS)}, 400)):
         assert (await api.get(f"/v1/jobs/{own}/explain", params=query, headers=headers)).status == status
+
+
+async def test_paused_group_is_named_once_before_and_after_the_first_tick(api: TestClient, backend: Backend) -> None:
+    await api.put("/v1/groups/db", json={"paused": True})
+    job = await backend.create_job(group="db")
+    for _ in range(2):
+        found = await explain(api, job)
+        assert found["severity"] != "ok"
+        assert [finding["code"] for finding in found["findings"]].count("group_paused") == 1
+        backend.fire(job)
