@@ -1,4 +1,4 @@
-# Report the disk usage of every node that has the tag role=web, each night. Start those members and workers with
+# Report the disk usage of every node that has the tag role=web, each night. Start those members and cluster workers with
 # `--allow-commands --tag role=web`. `horae run show RUN_ID` shows the result on each node.
 name: all-nodes-example
 schedule: "0 3 * * *"

@@ -1,4 +1,4 @@
-# Run a Kubernetes Job every night. Needs a node or worker with --kubernetes or --kubeconfig; see docs/how-to/kubernetes.md.
+# Run a Kubernetes Job every night. Needs a node or cluster worker with --kubernetes or --kubeconfig; see docs/how-to/kubernetes.md.
 # `job_template` is a CronJob's `jobTemplate`, so volumes, Secrets and service accounts work as usual.
 name: nightly-report
 schedule: "0 2 * * *"

@@ -1,4 +1,4 @@
-# Have a worker of the application `shop` run its task `report` every night. The run waits until a worker asks for it.
+# Have a task worker of the application `shop` run its task `report` every night. The run waits until one asks for it.
 #
 #   horae job apply -f examples/task.yaml
 name: task-example

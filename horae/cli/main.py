@@ -63,7 +63,7 @@ SECTIONS = {
     },
     "Cluster administration": {
         "serve": LazyCommand("horae.cli.commands.serve", "Run a cluster node."),
-        "worker": LazyCommand("horae.cli.commands.worker", "Run a stateless worker that executes jobs for a cluster."),
+        "worker": LazyCommand("horae.cli.commands.worker", "Run a cluster worker, which adds capacity for jobs."),
         "cluster": LazyCommand("horae.cli.cluster.group", "Inspect and administer the cluster."),
         "team": LazyCommand("horae.cli.commands.team", "Manage team quotas and settings."),
         "token": LazyCommand("horae.cli.commands.token", "Manage API tokens."),

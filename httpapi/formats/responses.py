@@ -450,7 +450,8 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
     attempts: Annotated[list[AttemptResponse], doc("The last 50 finished attempts.")]
     log_url: Annotated[str, doc("URL of the run's log.")]
     log_bytes: Annotated[
-        int | UnsetType, doc("Size of the last attempt's stored log. A worker includes the bytes that were cut.")
+        int | UnsetType,
+        doc("Size of the last attempt's stored log. A cluster worker includes the bytes that were cut."),
     ] = UNSET
     retry_at: Annotated[Instant | UnsetType, doc("Time of the next attempt.")] = UNSET
     parked: Annotated[bool | UnsetType, doc("True while `waits_for` is `earlier_run` or `resume`.")] = UNSET
@@ -465,7 +466,7 @@ class RunResponse(ResponseBody, frozen=True, kw_only=True):
     cause: Annotated[str | UnsetType, doc("For a dead run: the kind of error, such as `HTTP 503`.")] = UNSET
     dismissed: Annotated[bool | UnsetType, doc("True if the run is dead and has left the dead list.")] = UNSET
     parent_run_id: Annotated[str | UnsetType, doc("For a node run: the run that it is part of.")] = UNSET
-    worker: Annotated[str | UnsetType, doc("For a task: the worker that last took the run.")] = UNSET
+    worker: Annotated[str | UnsetType, doc("For a task: the task worker that last took the run.")] = UNSET
     result: Annotated[Any, doc("For a task that has succeeded: the JSON value that it returned, unless null.")] = UNSET
     waits_for: Annotated[WaitsFor | UnsetType, doc("For an unfinished run: what it needs next.")] = UNSET
 
@@ -721,11 +722,13 @@ WorkerState = Literal["available", "draining", "unresponsive", "clock_skewed", "
 
 
 class WorkerResponse(ResponseBody, frozen=True, kw_only=True):
-    """A worker."""
+    """A cluster worker."""
 
     node: Annotated[str, doc("Node ID.")]
-    state: Annotated[WorkerState, doc("Only an `available` worker gets new runs. A `stopped` one has no session.")]
-    http: Annotated[str, doc("API address of the member through which the worker last renewed its session.")]
+    state: Annotated[
+        WorkerState, doc("Only an `available` cluster worker gets new runs. A `stopped` one has no session.")
+    ]
+    http: Annotated[str, doc("API address of the member through which the cluster worker last renewed its session.")]
     token_id: Annotated[str, doc("ID of the worker token that it uses.")]
     incarnation: Annotated[int, doc("Number of its session. It rises with each restart and each lost lease.")]
     running: Annotated[int, doc("Attempts in progress.")]
@@ -738,18 +741,18 @@ class WorkerResponse(ResponseBody, frozen=True, kw_only=True):
 
 
 class WorkerPageResponse(PageResponse[WorkerResponse], frozen=True, kw_only=True):
-    """A page of workers."""
+    """A page of cluster workers."""
 
 
 class WorkerTotalsResponse(ResponseBody, frozen=True, kw_only=True):
-    """Totals over all workers."""
+    """Totals over all cluster workers."""
 
-    known: Annotated[int, doc("Workers that are live or have stopped recently.")]
-    live: Annotated[int, doc("Workers that have a session.")]
-    available: Annotated[int, doc("Live workers that get new runs.")]
-    slots: Annotated[int, doc("Slots of the available workers.")]
+    known: Annotated[int, doc("Cluster workers that are live or have stopped recently.")]
+    live: Annotated[int, doc("Cluster workers that have a session.")]
+    available: Annotated[int, doc("Live cluster workers that get new runs.")]
+    slots: Annotated[int, doc("Slots of the available cluster workers.")]
     running: Annotated[int, doc("Attempts in progress.")]
-    claims: Annotated[int, doc("Runs that workers hold, started or not.")]
+    claims: Annotated[int, doc("Runs that cluster workers hold, started or not.")]
 
 
 class PurgeResponse(ResponseBody, frozen=True, kw_only=True):
@@ -867,7 +870,7 @@ class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     database: Annotated[DatabaseResponse | None, doc("The responding node's database. Null for a team token.")]
     archive: Annotated[ArchiveResponse | None, doc("The history archive. Null for a team token.")]
     backups: Annotated[BackupsResponse | None, doc("Scheduled backups. Null for a team token.")]
-    workers: Annotated[WorkerTotalsResponse, doc("The workers. `GET /v1/cluster/workers` lists them.")]
+    workers: Annotated[WorkerTotalsResponse, doc("The cluster workers. `GET /v1/cluster/workers` lists them.")]
     nodes: Annotated[list[NodeResponse], doc("The nodes that have a replica of the state.")]
     clock_jump: Annotated[ClockJumpResponse | None, doc("The clock jump that the cluster is not following, or null.")]
     tzdata_after_restart: Annotated[str | None, doc("Version that was installed since the node started, or null.")]

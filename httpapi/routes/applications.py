@@ -1,4 +1,4 @@
-"""Routes for applications and the workers that run their tasks."""
+"""Routes for applications and the task workers that run their tasks."""
 
 from dataclasses import replace
 from typing import Annotated, Any
@@ -35,7 +35,7 @@ Owner = Annotated[str | None, TEAM]
     scope=scopes.in_handler,
 )
 async def list_applications(api: Scheduler, team: TeamFilter, page: Paging) -> web.Response:
-    """List applications with their workers and tasks, by team and name."""
+    """List applications with their task workers and tasks, by team and name."""
     return page_response(await scopes.list_by_team(api.applications.list, team, page), msgspec.to_builtins)
 
 
@@ -46,7 +46,7 @@ async def list_applications(api: Scheduler, team: TeamFilter, page: Paging) -> w
     scope=scopes.in_handler,
 )
 async def show(api: Scheduler, application: str, team: Owner, consistency: ReadConsistency) -> web.Response:
-    """Get an application with its workers and tasks."""
+    """Get an application with its task workers and tasks."""
     found, read = await api.applications.get(scopes.one_team(team), application, consistency=consistency)
     return json_response(found, headers=read_headers(read))
 
@@ -120,7 +120,7 @@ def _schedule(number: int, body: Any, team: str) -> JobRequest:
     role="operator",
     scope=scopes.in_handler,
     example={"worker": "web1-4711", "tasks": ["remind"], "capacity": 4, "sequence": 1},
-    responses={200: Response("The worker's new runs.", PollResponse)},
+    responses={200: Response("The task worker's new runs.", PollResponse)},
     errors=(409,),
 )
 async def poll(api: Scheduler, application: str, body: PollRequest) -> web.Response:
@@ -147,7 +147,7 @@ async def end_polls(app: web.Application) -> None:
     errors=(409,),
 )
 async def delete(api: Scheduler, application: str, team: Owner) -> web.Response:
-    """Delete an application's releases and its list of workers.
+    """Delete an application's releases and its list of task workers.
 
     An application that has jobs cannot be deleted.
     """

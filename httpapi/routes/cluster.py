@@ -52,7 +52,7 @@ ADDRESS_LENGTH_MAX = 259
 """The longest host name, plus a colon and a port."""
 DEADLINE_S_MAX = 366 * 86_400
 NODE = replace(parameters.text("node", "The member's node ID."), required=True)
-PREFIX = parameters.text("prefix", "Only the workers whose node ID starts with this text.")
+PREFIX = parameters.text("prefix", "Only the cluster workers whose node ID starts with this text.")
 MEMBERS = {200: Response("The members after the change.", MembersResponse)}
 
 PREVIEW_LIMIT = replace(parameters.LIMIT, description="Maximum number of jobs to list.")
@@ -107,12 +107,15 @@ async def cluster(api: Scheduler, consistency: ReadConsistency) -> web.Response:
 
 
 @route.read(
-    "/v1/cluster/workers", Response("A page of workers.", WorkerPageResponse), role="viewer", scope=scopes.all_teams
+    "/v1/cluster/workers",
+    Response("A page of cluster workers.", WorkerPageResponse),
+    role="viewer",
+    scope=scopes.all_teams,
 )
 async def list_workers(api: Scheduler, prefix: Annotated[str | None, PREFIX], page: Paging) -> web.Response:
-    """List workers by node ID.
+    """List cluster workers by node ID.
 
-    A worker that has stopped is listed for ten minutes, or for as long as it holds runs.
+    A cluster worker that has stopped is listed for ten minutes, or for as long as it holds runs.
     """
     return page_response(await api.cluster.workers(prefix=prefix or "", **page), render.worker)
 
@@ -340,7 +343,7 @@ async def archive_peer(api: Scheduler, request: web.Request) -> web.StreamRespon
 
 @route("GET", CONNECT_PATH, role="worker", scope=scopes.in_handler)
 async def connect_worker(api: Scheduler, request: web.Request) -> web.StreamResponse:
-    """Connect a stateless worker. The protocol is internal (node/base/worker_protocol.py)."""
+    """Connect a stateless cluster worker. The protocol is internal (node/base/worker_protocol.py)."""
     caller, transport = CALLER.get(), request.transport
     socket = WorkerSocket()
     if caller is None or transport is None or not socket.can_prepare(request):

@@ -50,7 +50,7 @@ class PurgeTaskBody(PurgeScope, frozen=True, kw_only=True, forbid_unknown_fields
 async def pause_task(api: Scheduler, application: str, task: str, body: PauseTaskBody) -> web.Response:
     """Pause a task.
 
-    Workers take none of its runs. Attempts in progress finish, and new calls and ticks wait. It is safe to retry.
+    Task workers take none of its runs. Attempts in progress finish, and new calls and ticks wait. It is safe to retry.
     """
     await api.tasks.pause(scopes.one_team(body.team), application, task, body.reason or None)
     return web.Response(status=204)
@@ -82,7 +82,7 @@ async def resume_task(api: Scheduler, application: str, task: str, body: ResumeT
     responses={200: Response("The number of deleted calls.", PurgedResponse)},
 )
 async def purge_task(api: Scheduler, application: str, task: str, body: PurgeTaskBody) -> web.Response:
-    """Delete the calls of a task that wait for a worker or a retry.
+    """Delete the calls of a task that wait for a task worker or a retry.
 
     Running and dead calls and the task's schedule stay. Each request looks at up to 500 calls. To continue, send the
     response's `next_cursor` as `cursor`.

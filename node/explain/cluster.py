@@ -38,11 +38,13 @@ def check_cluster(view: ClusterView, reports: Mapping[str, Report], clocks_ms: M
     yield from _clocks(view, clocks_ms)
     yield from _configuration(view, reports, {*reports, *clocks_ms})
     if unavailable := view.workers.live - view.workers.available:
-        message = f"Workers that are draining, unresponsive or clock-skewed: {unavailable} of {view.workers.live}."
+        message = (
+            f"Cluster workers that are draining, unresponsive or clock-skewed: {unavailable} of {view.workers.live}."
+        )
         yield warning("workers_unavailable", message, "See their state in `horae cluster workers`.")
     if held := view.workers.disconnected_claims:
         remedy = "Find them in `horae cluster workers`. If a machine is off, run `horae cluster purge NODE`."
-        yield warning("runs_held", f"Workers that are down hold {plural(held, 'run')}.", remedy)
+        yield warning("runs_held", f"Cluster workers that are down hold {plural(held, 'run')}.", remedy)
     if pause := view.pause:
         reason = f" ({pause.reason})" if pause.reason else ""
         message = f"The cluster has been paused since {rfc3339(pause.since_ms)}{reason}, so no job starts."

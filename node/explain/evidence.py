@@ -106,4 +106,4 @@ def sentence(clause: str) -> str:
 
 def place_of(run: Run) -> str:
     """Return where the run's last attempt ran, such as "node n1"."""
-    return f"node {run.node}" if run.pull is None else f"worker {run.pull.worker}"
+    return f"node {run.node}" if run.pull is None else f"task worker {run.pull.worker}"

@@ -76,7 +76,7 @@ def why_dead(evidence: Evidence, run: Run) -> list[Finding]:
         message = sentence(f"its destination still refused it after a day, its deadline or the next tick: {detail}")
         found.append(Finding(code="destination_unavailable", severity="error", message=message))
     elif code == "no_task_worker":
-        remedy = "Start a worker of a release that has the task."
+        remedy = "Start a task worker of a release that has the task."
         found.append(Finding(code="no_task_worker", severity="error", message=sentence(detail), remedy=remedy))
     elif code == "quarantined":
         at_ms = run.finished_ms or run.due_ms
@@ -123,7 +123,7 @@ def attempt_finding(evidence: Evidence, run: Run, attempt: Attempt) -> Finding:
     detail = attempt.detail or ("no details" if attempt.status is None else f"status {attempt.status}")
     verb = _VERBS.get(attempt.outcome)
     when = "" if attempt.finished_ms is None else f" at {instant(attempt.finished_ms)}"
-    where = f"node {attempt.node}" if run.pull is None else "a worker"
+    where = f"node {attempt.node}" if run.pull is None else "a task worker"
     what = f"Attempt {attempt.attempt} {verb or f'was {attempt.outcome}'} on {where}{when}"
     code, remedy, commands = _diagnose(evidence, run, attempt)
     if attempt.outcome is AttemptOutcome.LOST:

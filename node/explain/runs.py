@@ -124,8 +124,8 @@ def _running(evidence: Evidence, run: Run) -> Finding:
         message = f"Attempt {run.attempt} has been running on {place_of(run)} {since}."
     remedy = "Follow its log."
     if run.lease is not None and run.pull is not None:
-        message += f" The attempt ends at {instant(run.lease.until_ms)} unless the worker renews its lease."
-        remedy = "See the worker's output. The run's log gets it when the attempt ends."
+        message += f" The attempt ends at {instant(run.lease.until_ms)} unless the task worker renews its lease."
+        remedy = "See the task worker's output. The run's log gets it when the attempt ends."
     elif run.lease is not None:
         message += f" The target accepted it, and must report by {instant(run.lease.until_ms)}."
     if run.stop is not None:

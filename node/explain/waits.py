@@ -288,10 +288,10 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
     match wait.cause:
         case "no_matching_node" if wait.about:
             tags = " ".join(f"--tag {shlex.quote(f'{name}={value}')}" for name, value in sorted(job.run_on.items()))
-            remedy = f"Start a node or worker with `{tags or '--tag'}`. Or, if any node will do, remove run_on."
+            remedy = f"Start a node or cluster worker with `{tags or '--tag'}`. Or, if any node will do, remove run_on."
             return remedy, [evidence.command("update", "--unset run_on")]
         case "target_type_disabled":
-            return f"Start a node or worker that runs {wait.target_type} targets.", [_STATUS]
+            return f"Start a node or cluster worker that runs {wait.target_type} targets.", [_STATUS]
         case "team_quota":
             remedy = "Wait for the team's runs to finish, or have an admin raise the limit."
             return remedy, [f"horae team set {job.team} --max-concurrent {max(2 * wait.used, wait.used + 1)}"]
@@ -301,12 +301,15 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
                 remedy += " Older ticks are skipped after misfire_grace_s, unless misfire_policy is catch_up."
             return f"{remedy} If the service limits its rate, put the jobs in a group with max_per_s.", []
         case "no_task_worker":
-            remedy = "Start a worker that has this task and takes its queue, in the same team and HORAE_ENVIRONMENT."
+            remedy = (
+                "Start a task worker that has this task and takes its queue, in the same team and HORAE_ENVIRONMENT."
+            )
             return f"{remedy} If one is running, check the task's name.", []
         case "task_workers_busy":
-            return "Check that the application's workers are running. Add workers, or raise their concurrency.", [
-                running
-            ]
+            return (
+                "Check that the application's task workers are running. Add more, or raise their concurrency.",
+                [running],
+            )
         case "task_paused":
             return "Resume the task with `horae task resume`.", []
         case "task_concurrency":
@@ -319,7 +322,7 @@ def _remedy(evidence: Evidence, wait: Wait) -> tuple[str, list[str]]:
         case "nodes_draining":
             return "Have an admin end the drain.", [f"horae cluster drain {wait.about.partition(',')[0]} --undo"]
         case "nodes_unavailable" if not wait.about:
-            return "Start another worker, or have an admin check the workers' states.", ["horae cluster workers"]
+            return "Start another cluster worker, or have an admin check their states.", ["horae cluster workers"]
         case "slow_target":
             return "Fix the target or raise the job's timeout. Attempts that succeed in time lift the limit.", [running]
         case "slots_reserved" | "no_free_slot":

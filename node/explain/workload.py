@@ -120,10 +120,12 @@ def _is_blocked_by_team(view: ReadView, obstacles: Obstacles, run: Run | None) -
 
 
 def check_application(load: Load) -> Iterator[Finding]:
-    """Yield a finding if an application's tasks wait for a worker."""
-    name, remedy = f"{load.team}/{load.name}", "Start or add workers of the application."
+    """Yield a finding if an application's tasks wait for a task worker."""
+    name, remedy = f"{load.team}/{load.name}", "Start or add task workers of the application."
     if load.unserved_s * 1000 > OVERDUE_AFTER_MS:
-        yield warning("no_task_worker", f"Tasks of {name} wait, and no worker asks for them.", remedy, team=load.team)
+        yield warning(
+            "no_task_worker", f"Tasks of {name} wait, and no task worker asks for them.", remedy, team=load.team
+        )
     elif load.oldest_s > TASK_WAIT_MAX_S:
         message = f"Tasks of {name} have waited more than {TASK_WAIT_MAX_S} s."
         yield warning("task_workers_busy", message, remedy, team=load.team)

@@ -251,9 +251,9 @@ class ResumePreviewJobResponse(ResponseBody, frozen=True, kw_only=True):
 
 
 class UnreachableResponse(ResponseBody, frozen=True, kw_only=True):
-    """A member or worker that cannot reach a target that another node reaches. The target's runs avoid it."""
+    """A member or cluster worker that cannot reach a target that another node reaches. The target's runs avoid it."""
 
-    node: Annotated[str, doc("ID of the member or worker.")]
+    node: Annotated[str, doc("ID of the member or cluster worker.")]
     team: Annotated[str, doc("Team whose jobs have the target.")]
     target: Annotated[str, doc("The target that failed last, such as `host example.com`.")]
     targets: Annotated[int, doc("Number of the team's targets that the node cannot reach.")]

@@ -24,8 +24,8 @@ from statemachine.protocol.commands import TaskOutcome
 RETRY_AFTER_S_MAX = 30 * 86_400
 SCHEDULE_LABEL = "horae/schedule-of"
 Owner = Annotated[str | None, doc("Team of the application. Defaults to the token's team or `default`.")]
-MaxConcurrent = Annotated[int | None, doc("Maximum attempts in progress, across all workers.", ge=1, le=1_000_000)]
-Concurrency = Annotated[int | None, doc("Number of tasks that the worker can run at once.", ge=0, le=1_000_000)]
+MaxConcurrent = Annotated[int | None, doc("Maximum attempts in progress, across all task workers.", ge=1, le=1_000_000)]
+Concurrency = Annotated[int | None, doc("Number of tasks that the task worker can run at once.", ge=0, le=1_000_000)]
 
 
 class _Request(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -33,7 +33,7 @@ class _Request(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class TaskAttempt(_Request, frozen=True, kw_only=True):
-    """An attempt that a worker has taken."""
+    """An attempt that a task worker has taken."""
 
     run_id: Annotated[str, doc("Run ID.", min_length=1, max_length=RUN_ID_LENGTH_MAX)]
     fence_token: Annotated[int, doc("Fencing token of the attempt.", ge=0, le=INT_MAX)]
@@ -54,10 +54,10 @@ class TaskReport(TaskAttempt, frozen=True, kw_only=True):
     outcome: Annotated[
         TaskOutcome,
         doc(
-            "`failed` and `timed_out` use a retry. `interrupted` (the worker shuts down), `returned` (see `ahead`) "
+            "`failed` and `timed_out` use a retry. `interrupted` (a shutdown), `returned` (see `ahead`) "
             "and `lost` (it could not keep the lease) redeliver the run without one, but the tenth `lost` ends it. "
             "`rejected` (the arguments do not fit, "
-            "and the task has not started) lets the run wait for another worker, for up to a day."
+            "and the task has not started) lets the run wait for another task worker, for up to a day."
         ),
     ]
     detail: Annotated[str | None, doc("Details of the outcome, such as an error message.")] = None
@@ -74,13 +74,13 @@ class TaskReport(TaskAttempt, frozen=True, kw_only=True):
 
 
 class PollRequest(_Request, frozen=True, kw_only=True):
-    """A worker's reports, and its request for runs."""
+    """A task worker's reports, and its request for runs."""
 
-    worker: Annotated[str, doc("Name of the worker. Use a new one each time that a process starts.")]
+    worker: Annotated[str, doc("Name of the task worker. Use a new one each time that a process starts.")]
     team: Owner = None
-    release: Annotated[str | None, doc("Release that the worker runs.")] = None
+    release: Annotated[str | None, doc("Release that the task worker runs.")] = None
     concurrency: Concurrency = None
-    tasks: Annotated[tuple[str, ...], doc("Tasks that the worker knows.", max_items=APPLICATION_TASKS_MAX)] = ()
+    tasks: Annotated[tuple[str, ...], doc("Tasks that the task worker knows.", max_items=APPLICATION_TASKS_MAX)] = ()
     queues: Annotated[
         tuple[str, ...], doc("Queues to take runs from. Defaults to all of them.", max_items=POLL_QUEUES_MAX)
     ] = ()
@@ -110,7 +110,7 @@ class PollRequest(_Request, frozen=True, kw_only=True):
         float,
         doc("Seconds to wait for a run. A request with reports never waits.", ge=0, le=TASK_WORKER_SEEN_MS // 1000),
     ] = 0.0
-    leaving: Annotated[bool, doc("True in the worker's last request, to remove it from the list.")] = False
+    leaving: Annotated[bool, doc("True in the task worker's last request, to remove it from the list.")] = False
     heartbeats: Annotated[
         tuple[TaskHeartbeat, ...], doc("Attempts whose leases to extend.", max_items=POLL_HEARTBEATS_MAX)
     ] = ()
@@ -118,7 +118,7 @@ class PollRequest(_Request, frozen=True, kw_only=True):
 
 
 class TaskRunResponse(ResponseBody, frozen=True, kw_only=True):
-    """An attempt that the worker must start now."""
+    """An attempt that the task worker must start now."""
 
     run_id: Annotated[str, doc("Run ID. It is the same in every attempt.")]
     fence_token: Annotated[int, doc("Fencing token, which identifies the attempt in reports.")]
@@ -129,23 +129,26 @@ class TaskRunResponse(ResponseBody, frozen=True, kw_only=True):
     attempt: Annotated[int, doc("Attempt number, starting at 1.")]
     retries: Annotated[Count, doc("Retries and redrives so far. Redeliveries do not count.")]
     due_at: Annotated[Instant, doc("Due time of the run.")]
-    timeout_s: Annotated[float, doc("Seconds after which the worker must stop the task and report `timed_out`.")]
+    timeout_s: Annotated[float, doc("Seconds after which the task worker must stop the task and report `timed_out`.")]
     kill_grace_s: Annotated[float, doc("Seconds that the task may take to stop.")]
     lease_s: Annotated[float, doc("Seconds without a heartbeat after which the run is redelivered.")]
-    holds_lock: Annotated[bool, doc("True if the worker must stop the task before its lease runs out.")]
+    holds_lock: Annotated[bool, doc("True if the task worker must stop the task before its lease runs out.")]
     is_suspect: Annotated[
         bool,
-        doc("True if it may have crashed its workers. Run one such run at a time, and report others as `rejected`."),
+        doc(
+            "True if it may have crashed its task workers. Run one such run at a time, and report others as `rejected`."
+        ),
     ]
     max_retries: Annotated[Count, doc("Retries that the job allows.")]
 
 
 class PollResponse(ResponseBody, frozen=True, kw_only=True):
-    """The runs that a worker has taken, and the reports that were rejected."""
+    """The runs that a task worker has taken, and the reports that were rejected."""
 
     runs: Annotated[list[TaskRunResponse], doc("Runs to start. The list can be empty before `wait_s` has passed.")]
     fenced: Annotated[
-        list[TaskAttempt], doc("Attempts that the worker no longer holds. Stop each, and then report it as `failed`.")
+        list[TaskAttempt],
+        doc("Attempts that the task worker no longer holds. Stop each, and then report it as `failed`."),
     ]
     waited_s: Annotated[float, doc("Leases count from this many seconds after the request was sent, or later.")]
     is_current: Annotated[
@@ -188,9 +191,9 @@ class ReleaseResponse(ResponseBody, frozen=True, kw_only=True):
 
 
 class TaskWorkerResponse(ResponseBody, frozen=True, kw_only=True):
-    """A worker that has polled in the last 90 seconds."""
+    """A task worker that has polled in the last 90 seconds."""
 
-    name: Annotated[str, doc("Worker name.")]
+    name: Annotated[str, doc("Task worker name.")]
     release: Annotated[str | None, doc("Release that it runs.")]
     concurrency: Concurrency
     queues: Annotated[list[str], doc("Queues that it takes runs from. Empty for all of them.")]
@@ -225,11 +228,13 @@ class TaskResponse(ResponseBody, frozen=True, kw_only=True):
     failed_per_min: Annotated[float, doc("Attempts that failed per minute, over the same time.")]
     last_failure: Annotated[TaskFailureResponse | None, doc("The last attempt that failed, or null.")]
     max_concurrent: MaxConcurrent
-    workers: Annotated[Count, doc("Workers that know it.")]
+    workers: Annotated[Count, doc("Task workers that know it.")]
     jobs: Annotated[Count, doc("Jobs that name it, including those that are not due.")]
-    waiting: Annotated[Count, doc("Due runs that no worker has taken, except those behind a group or another run.")]
-    rejected: Annotated[Count, doc("Runs that wait for a worker that accepts their arguments.")]
-    unserved_queues: Annotated[list[str], doc("Queues with due runs that none of those workers takes.")]
+    waiting: Annotated[
+        Count, doc("Due runs that no task worker has taken, except those behind a group or another run.")
+    ]
+    rejected: Annotated[Count, doc("Runs that wait for a task worker that accepts their arguments.")]
+    unserved_queues: Annotated[list[str], doc("Queues with due runs that none of those task workers takes.")]
     running: Annotated[Count, doc("Attempts in progress.")]
     dead: Annotated[Count, doc("Runs in the dead list. Only the team's latest 10,000 groups are counted.")]
     dead_causes: Annotated[list[DeadCauseResponse], doc("The ten most frequent causes of those runs.")]
@@ -267,11 +272,11 @@ class PurgedResponse(ResponseBody, frozen=True, kw_only=True):
 
 
 class ApplicationResponse(ResponseBody, frozen=True, kw_only=True):
-    """An application with its workers and tasks."""
+    """An application with its task workers and tasks."""
 
     team: Team
     name: Annotated[str, doc("Application name.")]
     release: Annotated[str | None, doc("Current release, or null if none was registered.")]
     registered_at: Annotated[Instant | None, doc("Time at which that release became current.")]
-    workers: Annotated[list[TaskWorkerResponse], doc("Live workers.")]
+    workers: Annotated[list[TaskWorkerResponse], doc("Live task workers.")]
     tasks: Annotated[list[TaskResponse], doc("The first 1,000 tasks by name.")]

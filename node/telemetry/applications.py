@@ -35,9 +35,9 @@ def application_gauges(view: ReadView, now_ms: int) -> list[GaugeMetricFamily]:
     gauges = [
         GaugeMetricFamily(name, text, labels=("team", "application"))
         for name, text in (
-            ("horae_application_waiting_runs", "Due runs of an application's tasks that no worker has taken."),
+            ("horae_application_waiting_runs", "Due runs of an application's tasks that no task worker has taken."),
             ("horae_application_oldest_waiting_seconds", "Time that the oldest of those runs has waited."),
-            ("horae_application_running_runs", "Attempts that an application's workers hold."),
+            ("horae_application_running_runs", "Attempts that an application's task workers hold."),
         )
     ]
     for load in application_loads(view, None, now_ms):

@@ -194,10 +194,10 @@ class Metrics(AttemptMetrics):
                 len(holders(sessions, status.members)),
             ),
             ("horae_attempts_disconnected", "Started attempts whose node is down.", disconnected),
-            ("horae_workers_live", "Workers that have a session.", workers.live),
-            ("horae_workers_available", "Live workers that get new runs.", workers.available),
-            ("horae_worker_slots", "Slots of the available workers.", workers.slots),
-            ("horae_worker_claims", "Runs that workers hold, started or not.", workers.claims),
+            ("horae_workers_live", "Cluster workers that have a session.", workers.live),
+            ("horae_workers_available", "Live cluster workers that get new runs.", workers.available),
+            ("horae_worker_slots", "Slots of the available cluster workers.", workers.slots),
+            ("horae_worker_claims", "Runs that cluster workers hold, started or not.", workers.claims),
             ("horae_state_digest_mismatches", "Live nodes whose state differs from this node's.", mismatches),
         )
         text = "Sessions of the current members that expired, were closed or were replaced by their node."

@@ -98,5 +98,5 @@ def _worker() -> Iterator[str]:
     formatter = partial(HelpFormatter, width=LINE_LENGTH)
     parser = ArgumentParser("python -m horae_sdk worker MODULE:TASKS", formatter_class=formatter, color=False)
     add_arguments(parser)
-    yield "## The worker's options\n"
+    yield "## The task worker's options\n"
     yield f"```text\n{parser.format_help()}```\n"

@@ -12,7 +12,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     """Run a command. Raises SystemExit if it fails."""
     parser = ArgumentParser("python -m horae_sdk", epilog="Set HORAE_URL, HORAE_TOKEN and HORAE_ENVIRONMENT.")
     commands = parser.add_subparsers(dest="command", required=True)
-    worker = commands.add_parser("worker", help="run an application's tasks")
+    worker = commands.add_parser("worker", help="start a task worker, which runs an application's tasks")
     add_arguments(worker)
     worker.add_argument("application", metavar="MODULE:NAME", help="the Tasks object, such as app:tasks")
     options = parser.parse_args(arguments)

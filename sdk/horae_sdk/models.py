@@ -20,14 +20,14 @@ class AlarmResponse(TypedDict):
 
 
 class TaskWorkerResponse(TypedDict):
-    """A worker that has polled in the last 90 seconds."""
+    """A task worker that has polled in the last 90 seconds."""
 
     name: str
-    """Worker name."""
+    """Task worker name."""
     release: str | None
     """Release that it runs."""
     concurrency: int | None
-    """Number of tasks that the worker can run at once."""
+    """Number of tasks that the task worker can run at once."""
     queues: list[str]
     """Queues that it takes runs from. Empty for all of them."""
     seen_at: str
@@ -76,17 +76,17 @@ class TaskResponse(TypedDict):
     last_failure: TaskFailureResponse | None
     """The last attempt that failed, or null."""
     max_concurrent: int | None
-    """Maximum attempts in progress, across all workers."""
+    """Maximum attempts in progress, across all task workers."""
     workers: int
-    """Workers that know it."""
+    """Task workers that know it."""
     jobs: int
     """Jobs that name it, including those that are not due."""
     waiting: int
-    """Due runs that no worker has taken, except those behind a group or another run."""
+    """Due runs that no task worker has taken, except those behind a group or another run."""
     rejected: int
-    """Runs that wait for a worker that accepts their arguments."""
+    """Runs that wait for a task worker that accepts their arguments."""
     unserved_queues: list[str]
-    """Queues with due runs that none of those workers takes."""
+    """Queues with due runs that none of those task workers takes."""
     running: int
     """Attempts in progress."""
     dead: int
@@ -98,7 +98,7 @@ class TaskResponse(TypedDict):
 
 
 class ApplicationResponse(TypedDict):
-    """An application with its workers and tasks."""
+    """An application with its task workers and tasks."""
 
     team: str
     """Owning team."""
@@ -109,7 +109,7 @@ class ApplicationResponse(TypedDict):
     registered_at: str | None
     """Time at which that release became current."""
     workers: list[TaskWorkerResponse]
-    """Live workers."""
+    """Live task workers."""
     tasks: list[TaskResponse]
     """The first 1,000 tasks by name."""
 
@@ -476,10 +476,11 @@ class KeyUseResponse(TypedDict):
 
 
 class UnreachableResponse(TypedDict):
-    """A member or worker that cannot reach a target that another node reaches. The target's runs avoid it."""
+    """A member or cluster worker that cannot reach a target that another node reaches. The target's runs avoid
+    it."""
 
     node: str
-    """ID of the member or worker."""
+    """ID of the member or cluster worker."""
     team: str
     """Team whose jobs have the target."""
     target: str
@@ -510,20 +511,20 @@ class DatabaseResponse(TypedDict):
 
 
 class WorkerTotalsResponse(TypedDict):
-    """Totals over all workers."""
+    """Totals over all cluster workers."""
 
     known: int
-    """Workers that are live or have stopped recently."""
+    """Cluster workers that are live or have stopped recently."""
     live: int
-    """Workers that have a session."""
+    """Cluster workers that have a session."""
     available: int
-    """Live workers that get new runs."""
+    """Live cluster workers that get new runs."""
     slots: int
-    """Slots of the available workers."""
+    """Slots of the available cluster workers."""
     running: int
     """Attempts in progress."""
     claims: int
-    """Runs that workers hold, started or not."""
+    """Runs that cluster workers hold, started or not."""
 
 
 class NodeKeysResponse(TypedDict):
@@ -638,7 +639,7 @@ class ClusterResponse(TypedDict):
     backups: BackupsResponse | None
     """Scheduled backups. Null for a team token."""
     workers: WorkerTotalsResponse
-    """The workers. `GET /v1/cluster/workers` lists them."""
+    """The cluster workers. `GET /v1/cluster/workers` lists them."""
     nodes: list[NodeResponse]
     """The nodes that have a replica of the state."""
     clock_jump: ClockJumpResponse | None
@@ -1405,16 +1406,16 @@ class KubernetesTarget(TypedDict):
 
 
 class TaskTarget(TypedDict):
-    """A function of an application, whose workers poll for its runs."""
+    """A function of an application, whose task workers poll for its runs."""
 
     type: Literal["task"]
     """Target type."""
     application: str
-    """Application whose workers run the task."""
+    """Application whose task workers run the task."""
     task: str
     """Name of the task, which receives `args`."""
     queue: NotRequired[str | None]
-    """Queue, which selects the workers. Defaults to `default`."""
+    """Queue, which selects the task workers. Defaults to `default`."""
 
 
 class NoopTarget(TypedDict):
@@ -2375,7 +2376,7 @@ class RunResponse(TypedDict):
     log_url: str
     """URL of the run's log."""
     log_bytes: NotRequired[int]
-    """Size of the last attempt's stored log. A worker includes the bytes that were cut."""
+    """Size of the last attempt's stored log. A cluster worker includes the bytes that were cut."""
     retry_at: NotRequired[str]
     """Time of the next attempt."""
     parked: NotRequired[bool]
@@ -2403,7 +2404,7 @@ class RunResponse(TypedDict):
     parent_run_id: NotRequired[str]
     """For a node run: the run that it is part of."""
     worker: NotRequired[str]
-    """For a task: the worker that last took the run."""
+    """For a task: the task worker that last took the run."""
     result: NotRequired[Any]
     """For a task that has succeeded: the JSON value that it returned, unless null."""
     waits_for: NotRequired[WaitsFor]
@@ -2481,10 +2482,9 @@ class TaskReport(TypedDict):
     fence_token: int
     """Fencing token of the attempt."""
     outcome: Literal["failed", "interrupted", "lost", "rejected", "returned", "succeeded", "timed_out"]
-    """`failed` and `timed_out` use a retry. `interrupted` (the worker shuts down), `returned` (see `ahead`) and
-    `lost` (it could not keep the lease) redeliver the run without one, but the tenth `lost` ends it. `rejected`
-    (the arguments do not fit, and the task has not started) lets the run wait for another worker, for up to a
-    day."""
+    """`failed` and `timed_out` use a retry. `interrupted` (a shutdown), `returned` (see `ahead`) and `lost` (it
+    could not keep the lease) redeliver the run without one, but the tenth `lost` ends it. `rejected` (the arguments
+    do not fit, and the task has not started) lets the run wait for another task worker, for up to a day."""
     detail: NotRequired[str | None]
     """Details of the outcome, such as an error message."""
     output: NotRequired[str | None]
@@ -2498,18 +2498,18 @@ class TaskReport(TypedDict):
 
 
 class PollRequest(TypedDict):
-    """A worker's reports, and its request for runs."""
+    """A task worker's reports, and its request for runs."""
 
     worker: str
-    """Name of the worker. Use a new one each time that a process starts."""
+    """Name of the task worker. Use a new one each time that a process starts."""
     team: NotRequired[str | None]
     """Team of the application. Defaults to the token's team or `default`."""
     release: NotRequired[str | None]
-    """Release that the worker runs."""
+    """Release that the task worker runs."""
     concurrency: NotRequired[int | None]
-    """Number of tasks that the worker can run at once."""
+    """Number of tasks that the task worker can run at once."""
     tasks: NotRequired[list[str]]
-    """Tasks that the worker knows."""
+    """Tasks that the task worker knows."""
     queues: NotRequired[list[str]]
     """Queues to take runs from. Defaults to all of them."""
     capacity: NotRequired[int]
@@ -2525,7 +2525,7 @@ class PollRequest(TypedDict):
     wait_s: NotRequired[timedelta | float | str]
     """Seconds to wait for a run. A request with reports never waits."""
     leaving: NotRequired[bool]
-    """True in the worker's last request, to remove it from the list."""
+    """True in the task worker's last request, to remove it from the list."""
     heartbeats: NotRequired[list[TaskHeartbeat]]
     """Attempts whose leases to extend."""
     results: NotRequired[list[TaskReport]]
@@ -2533,7 +2533,7 @@ class PollRequest(TypedDict):
 
 
 class TaskRunResponse(TypedDict):
-    """An attempt that the worker must start now."""
+    """An attempt that the task worker must start now."""
 
     run_id: str
     """Run ID. It is the same in every attempt."""
@@ -2554,21 +2554,21 @@ class TaskRunResponse(TypedDict):
     due_at: str
     """Due time of the run."""
     timeout_s: float
-    """Seconds after which the worker must stop the task and report `timed_out`."""
+    """Seconds after which the task worker must stop the task and report `timed_out`."""
     kill_grace_s: float
     """Seconds that the task may take to stop."""
     lease_s: float
     """Seconds without a heartbeat after which the run is redelivered."""
     holds_lock: bool
-    """True if the worker must stop the task before its lease runs out."""
+    """True if the task worker must stop the task before its lease runs out."""
     is_suspect: bool
-    """True if it may have crashed its workers. Run one such run at a time, and report others as `rejected`."""
+    """True if it may have crashed its task workers. Run one such run at a time, and report others as `rejected`."""
     max_retries: int
     """Retries that the job allows."""
 
 
 class TaskAttempt(TypedDict):
-    """An attempt that a worker has taken."""
+    """An attempt that a task worker has taken."""
 
     run_id: str
     """Run ID."""
@@ -2577,12 +2577,12 @@ class TaskAttempt(TypedDict):
 
 
 class PollResponse(TypedDict):
-    """The runs that a worker has taken, and the reports that were rejected."""
+    """The runs that a task worker has taken, and the reports that were rejected."""
 
     runs: list[TaskRunResponse]
     """Runs to start. The list can be empty before `wait_s` has passed."""
     fenced: list[TaskAttempt]
-    """Attempts that the worker no longer holds. Stop each, and then report it as `failed`."""
+    """Attempts that the task worker no longer holds. Stop each, and then report it as `failed`."""
     waited_s: float
     """Leases count from this many seconds after the request was sent, or later."""
     is_current: bool
@@ -2647,7 +2647,7 @@ class TaskDeclaration(TypedDict):
     name: str
     """Task name."""
     max_concurrent: NotRequired[int | None]
-    """Maximum attempts in progress, across all workers."""
+    """Maximum attempts in progress, across all task workers."""
 
 
 class ReleaseRequest(TypedDict):
@@ -2792,7 +2792,7 @@ class RunCancelledResponse(TypedDict):
     log_url: str
     """URL of the run's log."""
     log_bytes: NotRequired[int]
-    """Size of the last attempt's stored log. A worker includes the bytes that were cut."""
+    """Size of the last attempt's stored log. A cluster worker includes the bytes that were cut."""
     retry_at: NotRequired[str]
     """Time of the next attempt."""
     parked: NotRequired[bool]
@@ -2820,7 +2820,7 @@ class RunCancelledResponse(TypedDict):
     parent_run_id: NotRequired[str]
     """For a node run: the run that it is part of."""
     worker: NotRequired[str]
-    """For a task: the worker that last took the run."""
+    """For a task: the task worker that last took the run."""
     result: NotRequired[Any]
     """For a task that has succeeded: the JSON value that it returned, unless null."""
     waits_for: NotRequired[WaitsFor]
@@ -3192,14 +3192,14 @@ class VerificationResponse(TypedDict):
 
 
 class WorkerResponse(TypedDict):
-    """A worker."""
+    """A cluster worker."""
 
     node: str
     """Node ID."""
     state: Literal["available", "clock_skewed", "draining", "stopped", "unresponsive"]
-    """Only an `available` worker gets new runs. A `stopped` one has no session."""
+    """Only an `available` cluster worker gets new runs. A `stopped` one has no session."""
     http: str
-    """API address of the member through which the worker last renewed its session."""
+    """API address of the member through which the cluster worker last renewed its session."""
     token_id: str
     """ID of the worker token that it uses."""
     incarnation: int
@@ -3221,7 +3221,7 @@ class WorkerResponse(TypedDict):
 
 
 class WorkerPageResponse(TypedDict):
-    """A page of workers."""
+    """A page of cluster workers."""
 
     items: list[WorkerResponse]
     """Items on this page."""
@@ -3324,4 +3324,4 @@ class TaskOptions(TypedDict):
     keep_days: NotRequired[timedelta | float | str | None]
     """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
     queue: NotRequired[str | None]
-    """Queue, which selects the workers. Defaults to `default`."""
+    """Queue, which selects the task workers. Defaults to `default`."""

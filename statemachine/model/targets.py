@@ -448,15 +448,15 @@ TASK_NAME = NameRule(
 
 
 class TaskTarget(BaseTarget, frozen=True, kw_only=True, tag="task"):
-    """A function of an application, whose workers poll for its runs."""
+    """A function of an application, whose task workers poll for its runs."""
 
     code = 6
 
-    application: Annotated[str, doc("Application whose workers run the task.", "Application", max_length=64)]
+    application: Annotated[str, doc("Application whose task workers run the task.", "Application", max_length=64)]
     task: Annotated[str, doc("Name of the task, which receives `args`.", "Task", max_length=128)]
     queue: Annotated[
         str | None,
-        doc("Queue, which selects the workers. Defaults to `default`.", "Queue", max_length=64),
+        doc("Queue, which selects the task workers. Defaults to `default`.", "Queue", max_length=64),
         OMIT_DEFAULT,
     ] = None
 

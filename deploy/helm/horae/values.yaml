@@ -66,7 +66,7 @@ members:
   topologySpreadConstraints: []
   priorityClassName: ""
 
-# Stateless workers (docs/runbooks/workers.md). Members also run jobs, so workers are optional.
+# Cluster workers (docs/runbooks/workers.md). Members also run jobs, so these are optional.
 workers:
   enabled: false
   replicas: 2

@@ -209,7 +209,7 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
         "     - On new machines, run `horae cluster init HOST --from SAVED_DIR` here, and join the others.\n"
         "     - Otherwise, restore the same backup on every member, list all members in each one's `peers`, and start\n"
         "       them all.\n"
-        "  4. Run `horae context accept-cluster`, and restart the workers and applications.\n"
+        "  4. Run `horae context accept-cluster`, and restart the cluster workers and applications.\n"
         "  5. Run `horae cluster resume --dry-run`, then `horae cluster resume`. Until then, no job runs."
         f"{_describe_settings(header)}"
     )

@@ -224,13 +224,13 @@ def _drain_state(node: Json) -> str:
 
 
 @click.command()
-@click.option("--prefix", help="Show only the workers whose node ID starts with this text.")
+@click.option("--prefix", help="Show only the cluster workers whose node ID starts with this text.")
 @page_options()
 @client_options
 def workers(server: str, output: str | None, prefix: str | None, **paging: Any) -> None:
-    """List the workers.
+    """List the cluster workers.
 
-    A worker that has stopped is listed for ten minutes, or for as long as it holds runs.
+    A cluster worker that has stopped is listed for ten minutes, or for as long as it holds runs.
 
     \b
     Example:
@@ -241,7 +241,7 @@ def workers(server: str, output: str | None, prefix: str | None, **paging: Any) 
 
 
 def describe_workers(totals: Json) -> str:
-    """Summarize the workers in one line."""
+    """Summarize the cluster workers in one line."""
     if not totals["known"]:
         return "none"
     counts = f"{totals['live']} live ({totals['available']} available), {totals['known'] - totals['live']} stopped"

@@ -72,7 +72,7 @@ def _recovery(result: Json, *, paused: bool) -> str:
     steps = [
         "Make sure that no other node of the old cluster is running.",
         f"Start {node} {start}.",
-        "Run `horae context accept-cluster`, and restart the workers and applications.",
+        "Run `horae context accept-cluster`, and restart the cluster workers and applications.",
         "Move the data directory of each other node away, and add it again (docs/runbooks/recover.md).",
         *(["Run `horae cluster resume --dry-run`, then `horae cluster resume`. Until then, no job runs."] * paused),
     ]

@@ -138,8 +138,8 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     "--auth",
     type=click.Choice(AUTH_MODES),
     help="Authentication mode. 'tokens' permanently requires tokens on every node; teams then need permission for "
-    "targets other than http (`horae team set --target-types`). 'none' allows requests without a token, unless "
-    "any node has ever enabled tokens. "
+    "targets other than http, task and noop (`horae team set --target-types`). 'none' allows requests without a "
+    "token, unless any node has ever enabled tokens. "
     "[default: none if --http, --advertise-http and --public-url are on loopback, otherwise tokens]",
 )
 @setting(
@@ -158,7 +158,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 @setting(
     "--local-workers",
     type=click.IntRange(0, LOCAL_WORKERS_MAX),
-    help="Number of worker processes to run beside this node, so that its HTTP jobs use more than one core.",
+    help="Number of cluster workers to run beside this node, so that its HTTP jobs use more than one core.",
 )
 @setting(
     "--keep-days",
@@ -190,7 +190,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     "--timeout-scale",
     type=click.IntRange(1, TIMEOUT_SCALE_MAX),
     help="Factor for the election, connection and session timeouts, for slow links. Failover takes that much longer. "
-    "Use the same value on every member; workers follow their member.",
+    "Use the same value on every member; cluster workers follow their member.",
 )
 @setting(
     "--hold-cluster-version",

@@ -54,7 +54,7 @@ def task() -> None:
 def list_tasks(server: str, output: str | None, watch: bool, **selection: Any) -> None:
     """List tasks with their health and their waiting, running and dead runs.
 
-    WAITING counts the due runs that no worker has taken, and OLDEST is the longest wait among them. RUNNING includes
+    WAITING counts the due runs that no task worker has taken, and OLDEST is their longest wait. RUNNING includes
     the task's limit, as in 1/2. DONE/MIN is the rate of successes over five minutes. --limit counts applications.
 
     \b
@@ -102,7 +102,7 @@ def show_task(server: str, output: str | None, watch: bool, application: str, na
 @click.option("--reason", help="Reason to show on the task.")
 @client_options
 def pause(server: str, output: str | None, application: str, name: str, team: str | None, reason: str | None) -> None:
-    """Keep workers from taking a task's runs.
+    """Keep task workers from taking a task's runs.
 
     Attempts in progress finish. Calls and ticks are still stored, and wait.
 
@@ -118,7 +118,7 @@ def pause(server: str, output: str | None, application: str, name: str, team: st
 @_task_arguments
 @client_options
 def resume(server: str, output: str | None, application: str, name: str, team: str | None) -> None:
-    """Let workers take a paused task's runs again.
+    """Let task workers take a paused task's runs again.
 
     \b
     Example:
@@ -136,7 +136,7 @@ def resume(server: str, output: str | None, application: str, name: str, team: s
 def purge(
     server: str, output: str | None, application: str, name: str, team: str | None, future: bool, yes: bool
 ) -> None:
-    """Delete the calls of a task that wait for a worker or a retry.
+    """Delete the calls of a task that wait for a task worker or a retry.
 
     Running and dead calls and the task's schedule stay.
 
@@ -237,9 +237,9 @@ def _task_table(page: Json) -> str:
 
 def _note(item: Json) -> str | None:
     if item["rejected"]:
-        return f"no worker accepts the arguments of {plural(item['rejected'], 'call')}"
+        return f"no task worker accepts the arguments of {plural(item['rejected'], 'call')}"
     if item["unserved_queues"]:
-        return f"no worker takes queue {', '.join(item['unserved_queues'])}"
+        return f"no task worker takes queue {', '.join(item['unserved_queues'])}"
     return "in no live release" if item["current_release"] and not item["declared"] else None
 
 
@@ -263,7 +263,7 @@ def _worker_table(page: Json) -> str:
         for item in page["items"]
     ]
     columns = ("APPLICATION", "TEAM", "WORKER", "CONCURRENCY", "QUEUES", "SEEN", "RELEASE")
-    none = "No workers found. Start one with `python -m horae_sdk worker MODULE:TASKS`."
+    none = "No task workers found. Start one with `python -m horae_sdk worker MODULE:TASKS`."
     return with_page_hint(table(columns, rows) if rows else none, page)
 
 
@@ -277,7 +277,7 @@ def _status_text(found: Json) -> str:
     pairs += [(name, run.get(name)) for name in ("started_at", last_time, "run_id", "attempt", "worker", "result")]
     head = fields([*pairs, ("reason", format_cause(run) or None)])
     if not found["output"] and run["attempts"] and (last := run["attempts"][-1])["outcome"] == "lost":
-        return f"{head}\n\nAttempt {last['attempt']} was lost. Look for its output in the worker's own log."
+        return f"{head}\n\nAttempt {last['attempt']} was lost. Look for its output in the task worker's own log."
     if found["output"] is None:
         return f"{head}\n\nThe output could not be read. Try `horae run logs {run['run_id']}`."
     return "\n".join([head, "", *map(sanitize, found["output"].splitlines())]).rstrip()

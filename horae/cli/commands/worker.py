@@ -18,7 +18,7 @@ from node.base.config import ConfigError
     "--join",
     required=True,
     metavar="URL,…",
-    help="API URLs of one or more members, or of their reverse proxy. The worker learns of the other members.",
+    help="API URLs of one or more members, or of their reverse proxy. The cluster worker learns of the other members.",
 )
 @setting(
     "--token-file",
@@ -28,12 +28,12 @@ from node.base.config import ConfigError
 )
 @setting(
     "--node-id",
-    help="Unique ID of this worker. [default: the host name and a suffix, which is random without --data-dir]",
+    help="Unique ID of this cluster worker. [default: the host name and a suffix, which is random without --data-dir]",
 )
 @setting(
     "--data-dir",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Directory that lets commands and containers survive a restart of the worker. Without it, they are stopped "
+    help="Directory that lets commands and containers survive a restart of this process. Without it, they are stopped "
     "at shutdown.",
 )
 @setting("--tls-ca", type=FILE, help="CA certificates (PEM) for verifying the members' APIs. [default: system CAs]")
@@ -41,11 +41,13 @@ from node.base.config import ConfigError
 @setting("--http", metavar="HOST:PORT", help="Listen address for /healthz, /readyz and /metrics. [default: none]")
 @execution_options
 def worker(print_config: bool, **options: Any) -> None:
-    """Run a stateless worker that executes jobs for a cluster.
+    """Run a cluster worker, which adds capacity for jobs.
 
-    A worker stores no cluster state and accepts no connections from members. It receives only its own runs and their
-    secrets, and moves to another member if its member fails. On SIGTERM, it releases its unstarted runs, waits for HTTP
-    calls and exits. It exits with code 78 if its token is revoked.
+    A cluster worker stores no cluster state and accepts no connections from members. It receives only its own runs and
+    their secrets, and moves to another member if its member fails. On SIGTERM, it releases its unstarted runs, waits
+    for HTTP calls and exits. It exits with code 78 if its token is revoked.
+
+    An application's tasks need a task worker instead: `python -m horae_sdk worker`.
 
     \b
     Examples:

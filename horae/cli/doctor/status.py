@@ -135,7 +135,7 @@ def _tasks(view: Json) -> str:
 
 def _task_cause(task: Json) -> str | None:
     return (
-        "its calls wait for a worker"
+        "its calls wait for a task worker"
         if task["health"] == "late"
         else task["last_failure"] and task["last_failure"]["error"]
     )

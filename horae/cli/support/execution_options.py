@@ -131,7 +131,8 @@ execution_options = combined(
     setting(
         "--attempt-log-mib",
         type=click.IntRange(1, ATTEMPT_LOG_MIB_MAX),
-        help="Output to keep of each attempt, in MiB. A longer log loses its middle. Set it on members and workers.",
+        help="Output to keep of each attempt, in MiB. A longer log loses its middle. "
+        "Set it on members and cluster workers.",
     ),
     tag_option,
     setting(

@@ -746,7 +746,7 @@ class AsyncClient:
     # Applications
 
     async def application(self, name: str, *, team: str | None = None) -> models.ApplicationResponse:
-        """Return an application with its workers and tasks."""
+        """Return an application with its task workers and tasks."""
         return await self._get(path_of("applications", name), team=team)
 
     async def applications(
@@ -764,7 +764,7 @@ class AsyncClient:
         return await self._json("PUT", path_of("applications", application), body=body, expected_s=0)
 
     async def poll_tasks(self, application: str, body: models.PollRequest) -> models.PollResponse:
-        """Send a worker's reports and take due runs. The client's time limits are extended by `wait_s`."""
+        """Send a task worker's reports and take due runs. The client's time limits are extended by `wait_s`."""
         wait_s = body.get("wait_s", 0)
         if not isinstance(wait_s, int | float):
             raise BadArgument("wait_s must be a number of seconds.")
@@ -779,7 +779,7 @@ class AsyncClient:
     async def pause_task(
         self, application: str, task: str, team: str | None = None, *, reason: str | None = None
     ) -> None:
-        """Keep workers from taking the task's runs, which wait until `resume_task`."""
+        """Keep task workers from taking the task's runs, which wait until `resume_task`."""
         await self._task_action(application, task, ":pause", without_none(team=team, reason=reason))
 
     async def resume_task(self, application: str, task: str, team: str | None = None) -> None:
@@ -816,7 +816,7 @@ class AsyncClient:
         return await self._transport.send("POST", task_path(application, task, action), headers, encode_json(body))
 
     async def delete_application(self, name: str, *, team: str | None = None) -> None:
-        """Delete an application's releases and its list of workers. Raises Conflict if it has jobs."""
+        """Delete an application's releases and its list of task workers. Raises Conflict if it has jobs."""
         await self._delete(path_of("applications", name), team=team)
 
     # Tokens and the audit log
@@ -952,7 +952,7 @@ class AsyncClient:
     async def workers(
         self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None
     ) -> models.WorkerPageResponse:
-        """Return a page of workers, by node ID."""
+        """Return a page of cluster workers, by node ID."""
         return await self._get("/v1/cluster/workers", prefix=prefix, limit=limit, cursor=cursor)
 
     async def findings(self, *, team: str | None = None) -> models.VerdictResponse:

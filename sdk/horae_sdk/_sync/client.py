@@ -739,7 +739,7 @@ class Client:
     # Applications
 
     def application(self, name: str, *, team: str | None = None) -> models.ApplicationResponse:
-        """Return an application with its workers and tasks."""
+        """Return an application with its task workers and tasks."""
         return self._get(path_of("applications", name), team=team)
 
     def applications(
@@ -757,7 +757,7 @@ class Client:
         return self._json("PUT", path_of("applications", application), body=body, expected_s=0)
 
     def poll_tasks(self, application: str, body: models.PollRequest) -> models.PollResponse:
-        """Send a worker's reports and take due runs. The client's time limits are extended by `wait_s`."""
+        """Send a task worker's reports and take due runs. The client's time limits are extended by `wait_s`."""
         wait_s = body.get("wait_s", 0)
         if not isinstance(wait_s, int | float):
             raise BadArgument("wait_s must be a number of seconds.")
@@ -768,7 +768,7 @@ class Client:
         return self._get(task_path(application, task, "/status"), key=key, team=team)
 
     def pause_task(self, application: str, task: str, team: str | None = None, *, reason: str | None = None) -> None:
-        """Keep workers from taking the task's runs, which wait until `resume_task`."""
+        """Keep task workers from taking the task's runs, which wait until `resume_task`."""
         self._task_action(application, task, ":pause", without_none(team=team, reason=reason))
 
     def resume_task(self, application: str, task: str, team: str | None = None) -> None:
@@ -805,7 +805,7 @@ class Client:
         return self._transport.send("POST", task_path(application, task, action), headers, encode_json(body))
 
     def delete_application(self, name: str, *, team: str | None = None) -> None:
-        """Delete an application's releases and its list of workers. Raises Conflict if it has jobs."""
+        """Delete an application's releases and its list of task workers. Raises Conflict if it has jobs."""
         self._delete(path_of("applications", name), team=team)
 
     # Tokens and the audit log
@@ -939,7 +939,7 @@ class Client:
     def workers(
         self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None
     ) -> models.WorkerPageResponse:
-        """Return a page of workers, by node ID."""
+        """Return a page of cluster workers, by node ID."""
         return self._get("/v1/cluster/workers", prefix=prefix, limit=limit, cursor=cursor)
 
     def findings(self, *, team: str | None = None) -> models.VerdictResponse:

@@ -1,4 +1,4 @@
-"""An application's tasks: their declarations, and the worker that can run in its lifespan."""
+"""An application's tasks: their declarations, and the task worker that can run in its lifespan."""
 
 import asyncio
 import re
@@ -41,7 +41,7 @@ class Tasks:
         """Configure the application. Raises BadArgument.
 
         `name` must be unique in the team, which defaults to the token's. Each `environment` (default:
-        HORAE_ENVIRONMENT) has its own jobs and workers. `around_run` returns a context manager that surrounds each
+        HORAE_ENVIRONMENT) has its own jobs and task workers. `around_run` returns a context manager that surrounds each
         run, such as Flask's `app.app_context`. The other arguments are those of `Client`.
         """
         self.jobs = Jobs(
@@ -62,7 +62,7 @@ class Tasks:
         """Declare a function as a task, to be run with `Task.enqueue` or `Task.schedule`.
 
         `name` defaults to the function's. `options` are job fields, such as `max_retries`; `timeout_s` defaults to
-        an hour. `max_concurrent` limits the task's runs across all keys and workers. `queue` selects the workers.
+        an hour. `max_concurrent` limits the task's runs across all keys and task workers. `queue` selects among them.
         """
         declare = partial(self._declare, name=name, options=options, schedule=None)
         return declare if function is None else declare(function)
@@ -105,7 +105,7 @@ class Tasks:
         return task
 
     def sync(self, *, force: bool = False) -> bool:
-        """Register this release, as a starting worker does: store its schedules and limits. Raises ClientError.
+        """Register this release, as a starting task worker does: store its schedules and limits. Raises ClientError.
 
         Return False if a newer release is running, which keeps defining the tasks that both have. `force` overrides
         that release, and deletes every other schedule at once.
@@ -123,7 +123,7 @@ class Tasks:
         grace_s: float = GRACE_S,
         queues: Sequence[str] = (),
     ) -> AsyncIterator[None]:
-        """Run a worker inside this process, as in `FastAPI(lifespan=tasks.lifespan)`.
+        """Run a task worker inside this process, as in `FastAPI(lifespan=tasks.lifespan)`.
 
         Async functions run on the calling event loop. Others run in threads, which cannot be killed. A configuration
         error raises ClientError at the start, but an unavailable cluster does not.

@@ -51,7 +51,7 @@ class Run:
     key: str | None
     """None for a schedule."""
     retries: int
-    """The retries that the run has used. A redelivery after a lost worker uses none."""
+    """The retries that the run has used. A redelivery after a lost task worker uses none."""
     max_retries: int
     stop: threading.Event = field(default_factory=threading.Event, repr=False, compare=False)
     """Set once the result is no longer wanted: the run was cancelled or timed out, or the process is exiting."""

@@ -21,7 +21,7 @@ class Status:
 
     key: str
     state: State
-    """`scheduled` until it is due, and then `waiting` for a worker, a lock or a retry."""
+    """`scheduled` until it is due, and then `waiting` for a task worker, a lock or a retry."""
     due_at: datetime
     started_at: datetime | None
     finished_at: datetime | None

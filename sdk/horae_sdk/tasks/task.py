@@ -28,7 +28,7 @@ NOW = timedelta(0)
 
 @dataclass(frozen=True, kw_only=True)
 class Scheduled:
-    """A one-off that is waiting for its time, a worker or a retry."""
+    """A one-off that is waiting for its time, a task worker or a retry."""
 
     key: str
     at: datetime
@@ -68,7 +68,7 @@ class Task[**P, R]:
         return Task(self.function, self.name, {**self.options, **options}, self.jobs, self._sender)
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> str:
-        """Run the function once with these arguments, as soon as a worker is free. Return the call's new key."""
+        """Run the function once with these arguments, as soon as a task worker is free. Return the call's new key."""
         write = self._create(self.parameters.bind(*args, **kwargs))
         self._sender.submit([write])
         return write.key

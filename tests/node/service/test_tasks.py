@@ -49,7 +49,7 @@ async def runs_wait_through_an_outage_and_say_why(site: Site) -> None:
     worker = Worker(site)
     runs = await worker.take()
     assert "task_workers_busy" in await findings(site, jobs[2])
-    assert "unless the worker renews its lease" in str(await site.send("GET", f"{jobs[0]}/explain"))
+    assert "unless the task worker renews its lease" in str(await site.send("GET", f"{jobs[0]}/explain"))
     runs += await worker.take(capacity=5)
     assert sorted((run["args"], run["attempt"]) for run in runs) == [(0, 1), (1, 1), (2, 1)]
     await sleep(4)

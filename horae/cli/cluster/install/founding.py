@@ -95,7 +95,7 @@ def found_restored(
     directory.write(SECRET, keyring.encode())
     if directory.read(CA_KEY) is None:
         _write_authority(directory)
-        _warn(f"{saved} has no {CA_KEY}, so clients and workers need the new {directory.path / CA}")
+        _warn(f"{saved} has no {CA_KEY}, so clients and cluster workers need the new {directory.path / CA}")
     if read_file(saved / CONFIG) is None:
         _warn(f"{saved} has no {CONFIG}, so no settings were copied; add any that `horae cluster restore` listed")
     _configure(directory, address)
