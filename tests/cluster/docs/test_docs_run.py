@@ -2,6 +2,7 @@
 
 import re
 import shutil
+from datetime import UTC, datetime
 from itertools import product
 from pathlib import Path
 
@@ -69,6 +70,11 @@ def prepared(page: str, folder: Path) -> str:
     if page == "docs/how-to/applications.md":
         shutil.copy(ROOT / "examples/fastapi/app.py", folder)
         return """python -c 'import app; app.tasks.sync(); app.set_or_move_reminder(7, "ada@example.com")'\n"""
+    if page == "docs/how-to/calendars-and-backfills.md":
+        day = f"{datetime.now(UTC).year + 1}1225"
+        event = ["BEGIN:VEVENT", "UID:christmas", f"DTSTART;VALUE=DATE:{day}", "END:VEVENT"]
+        (folder / "holidays.ics").write_text("\n".join(["BEGIN:VCALENDAR", "VERSION:2.0", *event, "END:VCALENDAR"]))
+        return "horae job create --name payroll --schedule '0 9 25 * *' --tz UTC --noop\n"
     if page == "docs/runbooks/quarantine.md":
         return "horae job create --name stock-sync --schedule @daily --tz UTC --noop\n"
     if page == "docs/concepts/logs.md":
