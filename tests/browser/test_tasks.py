@@ -21,7 +21,7 @@ def test_a_dead_task_is_redriven_and_found_by_key(screen: Screen, node: DevNode)
     screen.open(f"/ui/jobs/{job_id}")
     screen.see("task: remind")
     screen.click("main a[href^='/ui/tasks']")
-    screen.see("web1-4711", "[aria-label='Workers of shop']")
+    screen.see("web1-4711", "[aria-label='Task workers of shop']")
     assert [*screen.check("contrast"), *screen.check("accessibility"), *screen.check("overflow")] == []
     screen.press("Redrive default/shop/remind")
     screen.press("Redrive", "dialog")

@@ -37,7 +37,7 @@ export function showTokens(page) {
       actionsColumn((token) => token.name, { Revoke: revoke }),
     ],
     create: may("admin") && button("New token", create, { class: "primary" }),
-    none: ["No tokens yet.", "Create one for each person, program and group of workers."],
+    none: ["No tokens yet.", "Create one for each person, program and group of cluster workers."],
   });
 
   function create() {

@@ -22,7 +22,7 @@ const COLUMNS = [
   { title: "Version" },
 ];
 const WORKER_COLUMNS = [
-  { title: "Worker" },
+  { title: "Cluster worker" },
   { title: "State" },
   { title: "Running", class: "column-number" },
   { title: "Tags" },
@@ -61,7 +61,7 @@ function render({ cluster, findings, causes, workers }) {
   const facts = [
     ["Leader", cluster.leader ?? "none"],
     ["Cluster version", cluster.cluster_version + (cluster.cluster_version_held_by.length ? `, held by ${cluster.cluster_version_held_by.join(", ")}` : "")],
-    ["Workers", describeWorkers(cluster.workers)],
+    ["Cluster workers", describeWorkers(cluster.workers)],
     ["Term", String(cluster.term)],
     ["Applied index", cluster.applied_index.toLocaleString("en-GB")],
     ["Served by", cluster.node + (cluster.quorum || cluster.stale_s === null ? "" : `, with data up to ${Math.ceil(cluster.stale_s)} s old`)],
@@ -85,7 +85,7 @@ function describeWorkers(totals) {
 }
 
 function workerTable(workers) {
-  const { root, body } = table("Workers", WORKER_COLUMNS);
+  const { root, body } = table("Cluster workers", WORKER_COLUMNS);
   body.append(...workers.map((worker) => row(WORKER_COLUMNS, [
     element("strong", {}, worker.node),
     badge(WORKER_BADGES[worker.state] ?? "lost", worker.state.replace("_", " ")),

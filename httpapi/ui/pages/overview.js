@@ -181,7 +181,7 @@ function outageRow({ team, destination, error, waiting_runs: waiting, since_at: 
 
 function taskRow({ team, application, task, health, calls, last_failure: failure }) {
   const error = health === "failing" ? failure : null;
-  const cause = error ? `${count(calls, "call")}: ${error.error}` : `${count(calls, "call waits", "calls wait")} for a worker`;
+  const cause = error ? `${count(calls, "call")}: ${error.error}` : `${count(calls, "call waits", "calls wait")} for a task worker`;
   return element(
     "li",
     { class: "unhealthy" },

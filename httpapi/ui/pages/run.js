@@ -148,7 +148,7 @@ function factsCard(run) {
     ["Running for", run.state === "running" && run.started_at && durationElement(run)],
     ["Finished", run.finished_at && [timeElement(run.finished_at), took === null ? null : element("span", { class: "soft below" }, `after ${duration(took)}`)]],
     ["Attempt", !run.nodes && run.attempt > 0 && String(run.attempt)],
-    run.worker ? ["Worker", run.worker] : ["Node", run.node],
+    run.worker ? ["Task worker", run.worker] : ["Node", run.node],
     ["Nodes", run.nodes && `${run.nodes.succeeded} of ${run.nodes.total} succeeded`],
     ["Trigger", run.parent_run_id ? element("a", { href: runUrl(run.parent_run_id), "data-key": "parent" }, "run on all nodes") : ({ scheduled: "schedule" }[run.kind] ?? run.kind)],
     ["Fencing token", !run.nodes && String(run.fence_token)],

@@ -16,12 +16,12 @@ const number = (value) => value.toLocaleString("en-GB");
 export function showTasks(page) {
   const reload = showList(page, {
     title: "Tasks",
-    intro: "An application's workers poll for the runs of its tasks. A due run waits until one of them takes it.",
+    intro: "An application's task workers poll for the runs of its tasks. A due run waits until one of them takes it.",
     path: "/v1/applications",
     searchText: ({ name, tasks }) => [name, ...tasks.map((task) => task.name)].join(" "),
     filters: teamFilter(),
     render: (applications) => element("div", { class: "place" }, applications.map(section)),
-    none: ["No applications yet.", "An application appears here once it starts a worker or schedules a task."],
+    none: ["No applications yet.", "An application appears here once it starts a task worker or schedules a task."],
   });
 
   function section(application) {
@@ -35,7 +35,7 @@ export function showTasks(page) {
       { class: "place", "aria-label": `${name} of team ${team}` },
       element("div", {}, element("h2", {}, name), soft(`Team ${team}${release ? `, release ${release}` : ""}`)),
       tasks.length > 0 && itemTable(`Tasks of ${name}`, columns, tasks),
-      workers.length ? itemTable(`Workers of ${name}`, workerColumns(release), workers) : element("p", { class: "notice" }, "No worker has polled in the last 90 seconds. Due runs wait until one does."),
+      workers.length ? itemTable(`Task workers of ${name}`, workerColumns(release), workers) : element("p", { class: "notice" }, "No task worker has polled in the last 90 seconds. Due runs wait until one does."),
     );
   }
 
@@ -55,7 +55,7 @@ export function showTasks(page) {
       const deleted = await purgeAll(path, { team: application.team, as_of: asOf }).finally(reload);
       toast(`${count(deleted.total, "call")} deleted${tries > 1 ? ", besides those of the earlier try" : ""}.`);
     };
-    const message = "They wait for a worker or a retry, and will never run. Running, dead and future calls stay, and so do calls that arrive from now on.";
+    const message = "They wait for a task worker or a retry, and will never run. Running, dead and future calls stay, and so do calls that arrive from now on.";
     confirmAction({ title: `Delete ${count(total, "waiting call")} of ${task.name}?`, message, verb: "Purge", danger: true, act });
   }
 
@@ -117,7 +117,7 @@ function taskColumns({ name: application, team, release }) {
     { title: "Task", class: "column-list column-time", cell: (task) => [runsLink(task), release && !task.declared && soft("in no live release")] },
     { title: "Health", class: "column-list", cell: (task) => [healthBadge(task), healthNote(task)] },
     { title: "Per minute", cell: ({ succeeded_per_min: good, failed_per_min: bad }) => [number(good), bad > 0 && soft(`${number(bad)} failed`)] },
-    { title: "Workers", cell: ({ workers, waiting }) => flagged(workers, workers === 0 && waiting > 0) },
+    { title: "Task workers", cell: ({ workers, waiting }) => flagged(workers, workers === 0 && waiting > 0) },
     { title: "Waiting", cell: ({ waiting, oldest_waiting_s: age }) => [number(waiting), age !== null && soft(`for up to ${duration(age * 1000)}`)] },
     { title: "Running", cell: ({ running, max_concurrent: limit }) => number(running) + (limit === null ? "" : ` of ${number(limit)}`) },
     { title: "Dead", class: "column-list column-time", cell: (task) => (task.dead ? causes(task) : "0") },
@@ -125,15 +125,15 @@ function taskColumns({ name: application, team, release }) {
 }
 
 function healthNote({ health, pause_reason: reason, last_failure: failure, unserved_queues: queues, rejected }) {
-  if (rejected) return soft(`No worker accepts the arguments of ${count(rejected, "call")}.`);
-  if (queues.length) return soft(`No worker takes queue ${queues.join(", ")}.`);
+  if (rejected) return soft(`No task worker accepts the arguments of ${count(rejected, "call")}.`);
+  if (queues.length) return soft(`No task worker takes queue ${queues.join(", ")}.`);
   if (health === "failing") return element("a", { class: "soft", href: runUrl(failure.run_id) }, failure.error);
   return reason && soft(reason);
 }
 
 function workerColumns(current) {
   return [
-    { title: "Worker", class: "column-name", cell: (worker) => worker.name },
+    { title: "Task worker", class: "column-name", cell: (worker) => worker.name },
     { title: "Release", cell: ({ release }) => release && [release, release !== current && soft("not current")] },
     { title: "Concurrency", cell: ({ concurrency }) => (concurrency === null ? null : number(concurrency)) },
     { title: "Queues", cell: ({ queues }) => queues.join(", ") || "all" },
