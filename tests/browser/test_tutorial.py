@@ -19,9 +19,10 @@ from node.launcher.ports import BLOCK, PortBlock
 from tests.support.browser.dev_node import wait_until
 from tests.support.browser.screen import Screen
 from tests.support.browser.shell_session import ShellSession
+from tests.support.manual import CURRENT, LONG_MANUALS, Manual
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs" / "tutorial.md").read_text()
+PAGE = "docs/tutorial.md"
 BLOCKS = re.compile(r"^```sh\n(?P<script>.*?)^```\n(?:```\n(?P<shown>.*?)^```\n)?", re.DOTALL | re.MULTILINE)
 STEPS = re.compile(r"^- (.*)$", re.MULTILINE)
 BLOCK_TIMEOUT_S = 60.0
@@ -121,8 +122,9 @@ class TutorialUser:
         self.wait(f"{job} {state}", lambda: any(run["state"] == state for run in self.runs(job)))
 
 
-@pytest.mark.long(repeat=True)
-def test_tutorial_runs_as_written(driver: Chrome, tmp_path: Path) -> None:
+@pytest.mark.parametrize("manual", LONG_MANUALS, ids=str)
+def test_tutorial_runs_as_written(driver: Chrome, tmp_path: Path, manual: Manual) -> None:
+    page = manual.read(PAGE)
     (tmp_path / "tmp").mkdir()
     environment = os.environ | {
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
@@ -133,17 +135,17 @@ def test_tutorial_runs_as_written(driver: Chrome, tmp_path: Path) -> None:
     ports = Ports()
     try:
         with ShellSession(tmp_path, environment) as shell:
-            run_tutorial(TutorialUser(shell, ports), Screen(driver, ports.substitute("http://127.0.0.1:8101")))
+            run_tutorial(page, TutorialUser(shell, ports), Screen(driver, ports.substitute("http://127.0.0.1:8101")))
     finally:
         ports.release()
         driver.get("about:blank")
     assert list((tmp_path / "tmp").iterdir()) == [], "the tutorial left files behind"
 
 
-def run_tutorial(user: TutorialUser, screen: Screen) -> None:
+def run_tutorial(page: str, user: TutorialUser, screen: Screen) -> None:
     before: dict[str, Callable[[], None]] = {
         "horae run list heartbeat\n": lambda: user.wait_for("heartbeat", "succeeded"),
-        "horae run list by-hand\n": lambda: create_in_the_browser(user, screen),
+        "horae run list by-hand\n": lambda: create_in_the_browser(page, user, screen),
         "horae run list --state dead\n": lambda: user.wait_for("report", "dead"),
         "echo 'anvils 3'": lambda: check_dead_runs_page(screen),
         "horae run list heartbeat --limit 15\n": lambda: user.wait(
@@ -151,17 +153,17 @@ def run_tutorial(user: TutorialUser, screen: Screen) -> None:
         ),
         "kill $(cat n1.pid": lambda: assert_no_tick_is_missing(user),
     }
-    for block in blocks_of(PAGE):
+    for block in blocks_of(page):
         for beginning in [item for item in before if block.script.startswith(item)]:
             before.pop(beginning)()
         user.do(block)
     assert not before, "the page no longer has these blocks"
 
 
-def create_in_the_browser(user: TutorialUser, screen: Screen) -> None:
+def create_in_the_browser(page: str, user: TutorialUser, screen: Screen) -> None:
     """Follow the list in step 5: click each **label** after "click", and fill each **field** with its `value`."""
     screen.driver.get(f"{screen.url}/ui")
-    for step in STEPS.findall(PAGE.partition("## 5.")[2].partition("## 6.")[0]):
+    for step in STEPS.findall(page.partition("## 5.")[2].partition("## 6.")[0]):
         if field := re.match(r"\*\*(.+?)\*\*: (?:`(.+?)`)?", step):
             value = field[2] or user.token
             control = screen.field(field[1])
@@ -221,7 +223,7 @@ def test_expected_output_is_matched_in_order(shown: list[str], missing: list[str
 
 
 def test_tutorial_covers_the_main_commands() -> None:
-    scripts = "".join(block.script for block in blocks_of(PAGE))
+    scripts = "".join(block.script for block in blocks_of(CURRENT.read(PAGE)))
     for command in ("token bootstrap", "job create", "/v1/jobs", "--state dead", "run logs", "redrive", "--dry-run"):
         assert command in scripts
     assert "kill -9 $(cat $leader.pid)" in scripts

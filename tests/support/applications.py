@@ -1,7 +1,6 @@
 """Real nodes that require tokens, and applications that run tasks for them."""
 
 import asyncio
-import shutil
 import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
@@ -19,7 +18,7 @@ from horae_sdk.tasks import Tasks
 from node.base.access_keys import cluster_token
 from node.base.keyring import read_keyring
 from node.launcher.cluster import LocalCluster
-from tests.support.paths import ROOT
+from tests.support.manual import CURRENT, Manual
 
 
 def eventually[Value](poll: Callable[[], Value | None], timeout_s: float = 60) -> Value:
@@ -117,6 +116,6 @@ def working(tasks: Tasks, concurrency: int = 4, grace_s: float = 0) -> Iterator[
         yield
 
 
-def copy_example(name: str, parent: Path) -> Path:
+def copy_example(name: str, parent: Path, manual: Manual = CURRENT) -> Path:
     """Copy an application from examples/."""
-    return shutil.copytree(ROOT / "examples" / name, parent / name)
+    return manual.copy(f"examples/{name}", parent / name)

@@ -2,21 +2,22 @@
 
 import asyncio
 import os
-import re
 from pathlib import Path
 
+import pytest
+
 from node.launcher.cluster import LocalCluster
-from tests.support.paths import ROOT
-
-PAGE = ROOT / "docs/reference/api.md"
-EXAMPLES = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
+from tests.support.manual import CURRENT, PROMISED, Manual
+from tests.support.marks import long_cases
 
 
-async def test_api_examples_run(tmp_path: Path) -> None:
-    assert len(EXAMPLES) >= 5
+@pytest.mark.parametrize("manual", [CURRENT, *long_cases(PROMISED)], ids=str)
+async def test_api_examples_run(tmp_path: Path, manual: Manual) -> None:
+    examples = manual.blocks("docs/reference/api.md", "sh")
+    assert len(examples) >= 5
     async with LocalCluster(tmp_path, size=1) as cluster:
         [url] = cluster.urls.values()
-        script = "set -eu\n" + "\necho\n".join(EXAMPLES)
+        script = "set -eu\n" + "\necho\n".join(examples)
         process = await asyncio.create_subprocess_exec(
             *("bash", "-c", script.replace("curl -s", "curl --fail-with-body -sS")),
             stdout=asyncio.subprocess.PIPE,

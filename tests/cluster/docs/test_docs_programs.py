@@ -13,29 +13,29 @@ from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
 from node.launcher.ports import PortBlock
 from tests.support.cluster.conditions import until
-from tests.support.cluster.docs_shell import BLOCKS, run
-from tests.support.paths import ROOT
-
-DOCS = ROOT / "docs"
-
-
-def block(page: str, kind: str) -> str:
-    [found] = [text for its_kind, text in BLOCKS.findall((DOCS / page).read_text()) if its_kind == kind]
-    return str(found)
+from tests.support.cluster.docs_shell import run
+from tests.support.manual import CURRENT, LONG_MANUALS, PROMISED, Manual
+from tests.support.marks import long_cases
 
 
-async def test_idempotent_target_example_records_each_run_once(tmp_path: Path) -> None:
+def block(manual: Manual, page: str, kind: str) -> str:
+    [found] = manual.blocks(f"docs/{page}", kind)
+    return found
+
+
+@pytest.mark.parametrize("manual", [CURRENT, *long_cases(PROMISED)], ids=str)
+async def test_idempotent_target_example_records_each_run_once(tmp_path: Path, manual: Manual) -> None:
     """Call the server from a real run, then simulate a repeat and a stale attempt."""
     ports = PortBlock(1)
     [port] = ports.ports
-    (tmp_path / "ledger.py").write_text(block("how-to/idempotent-targets.md", "python"))
+    (tmp_path / "ledger.py").write_text(block(manual, "how-to/idempotent-targets.md", "python"))
     server = await asyncio.create_subprocess_exec(
         sys.executable, "ledger.py", str(port), "ledger.db", cwd=tmp_path, stderr=asyncio.subprocess.DEVNULL
     )
     url = f"http://127.0.0.1:{port}/"
     try:
         async with LocalCluster(tmp_path / "cluster", size=1) as cluster, Api(cluster.urls) as api:
-            commands = block("how-to/idempotent-targets.md", "sh").replace("http://127.0.0.1:9000/", url)
+            commands = block(manual, "how-to/idempotent-targets.md", "sh").replace("http://127.0.0.1:9000/", url)
             await until("the server is listening", lambda: is_listening(url), 20)
             await run(f"set -eu\n{commands}", tmp_path, next(iter(cluster.urls.values())))
             [entry] = await until("the run is recorded", lambda: rows(tmp_path / "ledger.db"), 20)
@@ -81,13 +81,13 @@ async def post(url: str, run_id: str, due_at: str, *, token: int) -> tuple[int, 
         return response.status, await response.text()
 
 
-@pytest.mark.long(repeat=True)
-async def test_python_client_example_prints_the_documented_output(tmp_path: Path) -> None:
-    (tmp_path / "program.py").write_text(block("reference/python-client.md", "python"))
+@pytest.mark.parametrize("manual", LONG_MANUALS, ids=str)
+async def test_python_client_example_prints_the_documented_output(tmp_path: Path, manual: Manual) -> None:
+    (tmp_path / "program.py").write_text(block(manual, "reference/python-client.md", "python"))
     async with LocalCluster(tmp_path / "cluster", size=1) as cluster:
         [url] = cluster.urls.values()
         printed = (await run("python program.py", tmp_path, url)).splitlines()
-    shown = block("reference/python-client.md", "").splitlines()
+    shown = block(manual, "reference/python-client.md", "").splitlines()
     assert len(printed) == len(shown)
     for line, expected in zip(printed, shown, strict=True):
         assert re.fullmatch(".*".join(map(re.escape, expected.split("…"))), line), (line, expected)

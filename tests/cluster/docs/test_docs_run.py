@@ -1,5 +1,6 @@
 """Run the documentation's shell commands against a real node. ELSEWHERE lists the pages that other tests cover."""
 
+import json
 import re
 import shutil
 from datetime import UTC, datetime
@@ -8,10 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
 from tests.support.alerts import mail_server
-from tests.support.cluster.docs_shell import BLOCKS, run
+from tests.support.cluster.conditions import until
+from tests.support.cluster.docs_shell import run
 from tests.support.cluster.sink import Sink
+from tests.support.manual import CURRENT, PROMISED, Manual
 from tests.support.marks import long_cases
 from tests.support.paths import ROOT
 
@@ -45,30 +49,32 @@ ELSEWHERE = {
 }
 SKIPPED_COMMANDS = ("horae dev", "horae serve", "make ", "pip install")
 """Blocks that install Horae or start nodes are skipped. The tutorial test covers those steps."""
+EXAMPLE_SERVER = re.compile(r"https://\w+\.example(?=/)")
+CALLBACK_PAGE = "docs/reference/http-targets.md"
 CREATED = re.compile(r"job create --name ([\w-]+)")
 
 
-def blocks_of(page: Path) -> list[str]:
-    found = [text for kind, text in BLOCKS.findall(page.read_text()) if kind in ("", "sh", "bash")]
+def blocks_of(manual: Manual, page: str) -> list[str]:
+    found = manual.blocks(page, "", "sh", "bash")
     return [text for text in found if COMMANDS.search(text) and not any(one in text for one in SKIPPED_COMMANDS)]
 
 
-def names_of(pages: list[Path]) -> list[str]:
-    return [page.relative_to(ROOT).as_posix() for page in pages if blocks_of(page)]
+def pages_with_commands(manual: Manual) -> list[str]:
+    return [page for page in manual.files("README.md", "docs/**/*.md") if blocks_of(manual, page)]
 
 
-PAGES = names_of([ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))])
+PAGES = pages_with_commands(CURRENT)
 TESTED_PAGES = [page for page in PAGES if page not in ELSEWHERE]
 
 
-def prepared(page: str, folder: Path) -> str:
+def prepared(manual: Manual, page: str, folder: Path) -> str:
     """Create the files that a page assumes, and return the commands that create its jobs and runs."""
     if page == "docs/how-to/jobs-as-files.md":
-        manifests = [text for kind, text in BLOCKS.findall((ROOT / page).read_text()) if kind == "yaml"]
+        manifests = manual.blocks(page, "yaml")
         (folder / "jobs").mkdir()
         (folder / "jobs" / "billing.yaml").write_text("---\n".join(manifests))
     if page == "docs/how-to/applications.md":
-        shutil.copy(ROOT / "examples/fastapi/app.py", folder)
+        (folder / "app.py").write_text(manual.read("examples/fastapi/app.py"))
         return """python -c 'import app; app.tasks.sync(); app.set_or_move_reminder(7, "ada@example.com")'\n"""
     if page == "docs/how-to/calendars-and-backfills.md":
         day = f"{datetime.now(UTC).year + 1}1225"
@@ -86,10 +92,10 @@ def prepared(page: str, folder: Path) -> str:
     return ""
 
 
-def script_of(page: str, folder: Path) -> str:
+def script_of(manual: Manual, page: str, folder: Path) -> str:
     """Join a page's blocks into one script. Jobs are deleted first, because examples reuse names."""
-    lines = ["set -euo pipefail", prepared(page, folder)]
-    for block in blocks_of(ROOT / page):
+    lines = ["set -euo pipefail", prepared(manual, page, folder)]
+    for block in blocks_of(manual, page):
         for name, team in product(CREATED.findall(block), ("default", "billing")):
             lines.append(f'curl -o /dev/null -sS -X DELETE "$HORAE_URL/v1/jobs/{name}?team={team}"')
         lines.append(block)
@@ -104,35 +110,66 @@ def script_of(page: str, folder: Path) -> str:
         ("jobs/ --prune\n", "jobs/ --prune --yes\n"),  # Skip the confirmation prompt.
         ("horae secret set", "printf 'example value' | horae secret set"),
         ("/var/lib/horae", str(folder)),
+        ("/srv", str(folder)),
         ("export HORAE_URL=", "shown_url="),
     ):
         script = re.sub(rf"(?<![\w-]){re.escape(written)}", lambda _, meant=meant: meant, script)
     return script
 
 
-@pytest.mark.parametrize("pages", [["README.md"], *long_cases(TESTED_PAGES)], ids=["readme", "all"])
-async def test_documented_commands_run(tmp_path: Path, pages: list[str]) -> None:
-    """All pages share one node, so each must work on a cluster that already has jobs."""
+@pytest.mark.parametrize("manual", [CURRENT, PROMISED], ids=str)
+async def test_quick_start_runs_its_jobs(tmp_path: Path, sink: Sink, manual: Manual) -> None:
+    script = EXAMPLE_SERVER.sub(sink.url, script_of(manual, "README.md", tmp_path))
+    async with LocalCluster(tmp_path / "cluster", size=1) as cluster, Api(cluster.urls) as api:
+        [url] = cluster.urls.values()
+        assert "urn:horae:error" not in await run(script, tmp_path, url)
+        await run("horae job run report --wait", tmp_path, url)
+        assert [(request.path, json.loads(request.body)) for request in sink.requests] == [
+            ("report", {"kind": "daily"})
+        ]
+
+        async def ticks() -> list[object]:
+            return list((await api.call("GET", "/v1/jobs/hello/runs?state=succeeded"))["items"])
+
+        await until("a tick of hello succeeds", ticks, 20)
+
+
+@pytest.mark.long
+async def test_documented_commands_run(tmp_path: Path, sink: Sink) -> None:
+    await run_pages(CURRENT, tmp_path, sink)
+
+
+@pytest.mark.long
+async def test_commands_of_the_promised_release_run(tmp_path: Path, sink: Sink) -> None:
+    """This is not a case of the test above, because qualification runs only a sample of a test's cases."""
+    await run_pages(PROMISED, tmp_path, sink)
+
+
+async def run_pages(manual: Manual, tmp_path: Path, sink: Sink) -> None:
+    """Run all pages on one node, so each must work on a cluster that already has jobs."""
+    pages = [page for page in pages_with_commands(manual) if page not in (*ELSEWHERE, CALLBACK_PAGE)]
+
+    async def unavailable(request: object) -> int:
+        return 503
+
+    sink.respond = unavailable  # A page cancels its backfill, which must not have finished by then.
     async with (
         mail_server() as mail,
         LocalCluster(tmp_path / "cluster", size=1, flags=["--allow-commands", "--smtp-url", mail.url]) as cluster,
     ):
         [url] = cluster.urls.values()
         for page in pages:
-            if page == "docs/reference/http-targets.md":
-                continue
             folder = tmp_path / Path(page).stem
             folder.mkdir()
             shutil.copy(tmp_path / "cluster" / "secret", folder / "secret")
-            output = await run(script_of(page, folder), folder, url)
+            output = await run(EXAMPLE_SERVER.sub(sink.url, script_of(manual, page, folder)), folder, url)
             assert "urn:horae:error" not in output, page
-        if pages is TESTED_PAGES:
-            assert ["ops@example.com"] in mail.recipients
+        assert ["ops@example.com"] in mail.recipients
 
 
-async def test_documented_async_completion_completes_the_attempt(tmp_path: Path) -> None:
+@pytest.mark.parametrize("manual", [CURRENT, *long_cases(PROMISED)], ids=str)
+async def test_documented_async_completion_completes_the_attempt(tmp_path: Path, manual: Manual) -> None:
     """The node does not require tokens, so any completion token works."""
-    page = "docs/reference/http-targets.md"
     sink = Sink()
     await sink.open()
 
@@ -148,7 +185,7 @@ async def test_documented_async_completion_completes_the_attempt(tmp_path: Path)
             await sink.wait_count(1, 20)
             [request] = sink.requests
             callback = f"http://127.0.0.1:1/v1/runs/{request.run_id} {request.headers['Horae-Callback-Urls']}"
-            script = script_of(page, tmp_path)
+            script = script_of(manual, CALLBACK_PAGE, tmp_path)
             output = await run(script, tmp_path, url, HORAE_CALLBACK_URLS=callback, HORAE_COMPLETION_TOKEN="x")
             assert '"succeeded"' in output
     finally:

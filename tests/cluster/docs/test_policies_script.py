@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from node.launcher.ports import PortBlock
+from tests.support.manual import CURRENT, PROMISED, Manual
 from tests.support.paths import ROOT
 
 TIMEOUT_S = 240.0
@@ -15,11 +16,21 @@ TIMEOUT_S = 240.0
 
 @pytest.mark.long
 def test_policies_script_passes(tmp_path: Path) -> None:
+    run_script(CURRENT, tmp_path)
+
+
+@pytest.mark.long
+def test_policies_script_of_the_promised_release_passes(tmp_path: Path) -> None:
+    run_script(PROMISED, tmp_path)
+
+
+def run_script(manual: Manual, tmp_path: Path) -> None:
+    script = manual.read("docs/concepts/policies.sh")
     ports = PortBlock(1)
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     try:
         ended = subprocess.run(
-            ["bash", ROOT / "docs/concepts/policies.sh", str(ports.ports[0])],
+            ["bash", "-c", script, "policies.sh", str(ports.ports[0])],
             env={**os.environ, "PATH": path, "PYTHONPATH": str(ROOT), "TMPDIR": str(tmp_path)},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -10,8 +10,9 @@ import click
 import pytest
 
 from horae.cli.main import main
+from tests.support.changelog import require_step
 from tests.support.horae.commands import commands, parse_command_line
-from tests.support.paths import ROOT
+from tests.support.manual import CURRENT, PROMISED, USER_PAGES, Manual
 
 ASSIGNMENT = re.compile(r"[A-Z_]+=")
 """A variable assignment that prefixes a command."""
@@ -82,14 +83,9 @@ def test_every_command_has_examples_that_parse(path: tuple[str, ...], command: c
     assert context.command is command
 
 
-TEXTS = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-
-
-@pytest.mark.parametrize("text", TEXTS, ids=lambda path: path.name)
-def test_documentation_commands_parse(text: Path) -> None:
-    for kind, block in re.findall(r"^```(\w*)\n(.*?)^```$", text.read_text(), re.DOTALL | re.MULTILINE):
-        if kind not in ("", "sh", "bash"):
-            continue
+def command_lines(manual: Manual, page: str) -> Iterator[list[str]]:
+    """Yield the arguments of each complete `horae` call in a page's code blocks."""
+    for block in manual.blocks(page, "", "sh", "bash"):
         joined = re.sub(r"\\\n\s*", " ", block).replace("$DEADLINE", "1h")
         for line in joined.splitlines():
             line = re.sub(r"\s+#.*", "", line.removeprefix("$ "))
@@ -97,7 +93,26 @@ def test_documentation_commands_parse(text: Path) -> None:
                 continue
             for words in invocations(line):
                 if "…" not in words:
-                    parse_command_line([word for word in words if word != "$@"])
+                    yield [word for word in words if word != "$@"]
+
+
+@pytest.mark.parametrize("page", CURRENT.files("README.md", "docs/**/*.md"))
+def test_documentation_commands_parse(page: str) -> None:
+    for words in command_lines(CURRENT, page):
+        parse_command_line(words)
+
+
+@pytest.mark.slow
+def test_commands_of_the_promised_release_parse_or_have_an_upgrade_step() -> None:
+    lines = [words for page in PROMISED.files(*USER_PAGES) for words in command_lines(PROMISED, page)]
+    assert len(lines) > 300
+    for words in lines:
+        try:
+            parse_command_line(words)
+        except click.NoSuchCommand as error:
+            require_step(error.command_name)
+        except click.NoSuchOption as error:
+            require_step(error.option_name)
 
 
 def test_invalid_example_is_detected() -> None:

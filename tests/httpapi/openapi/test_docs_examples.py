@@ -20,9 +20,8 @@ from httpapi.formats.responses import JobStatsResponse
 from node.policy.validation import admit
 from statemachine.model.job_spec import JobRequest
 from tests.support.httpapi.backend import NOW_MS
-from tests.support.paths import ROOT
+from tests.support.manual import BLOCKS, CURRENT, PROMISED, Manual
 
-BLOCKS = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 COMMANDS = {"", "sh", "bash", "text"}
 """Checked by tests/cluster/docs/test_docs_run.py, tests/horae/cli/test_examples.py."""
 NGINX_CONFIGURATION = ("docs/runbooks/reverse-proxy.md", "nginx")
@@ -35,14 +34,14 @@ class Example(NamedTuple):
     page: str
     kind: str
     text: str
+    manual: Manual = CURRENT
 
 
-def examples() -> Iterator[Example]:
-    for path in [ROOT / "README.md", ROOT / "deploy" / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]:
-        page = path.relative_to(ROOT).as_posix()
-        for kind, text in BLOCKS.findall(path.read_text()):
+def examples(manual: Manual) -> Iterator[Example]:
+    for page in manual.files("README.md", "deploy/README.md", "docs/**/*.md"):
+        for kind, text in BLOCKS.findall(manual.read(page)):
             if kind not in COMMANDS and (page, kind) not in (NGINX_CONFIGURATION, DUCKDB_QUERIES):
-                yield Example(page, kind, text)
+                yield Example(page, kind, text, manual)
 
 
 def accept_job(body: Any) -> None:
@@ -83,7 +82,7 @@ def read_python(example: Example) -> None:
 
 def read_sql(example: Example) -> None:
     """Run a statement from docs/how-to/idempotent-targets.md against the tables of that page's program."""
-    [program] = [text for kind, text in BLOCKS.findall((ROOT / example.page).read_text()) if kind == "python"]
+    [program] = example.manual.blocks(example.page, "python")
     database = sqlite3.connect(":memory:")
     database.executescript(re.search(r'TABLES = """(.*?)"""', program, re.DOTALL)[1])  # type: ignore[index]
     for statement in example.text.split(";\n"):
@@ -100,13 +99,21 @@ READERS: dict[str, Callable[[Example], None]] = {
     "python": read_python,
     "sql": read_sql,
 }
-EXAMPLES = list(examples())
+EXAMPLES = list(examples(CURRENT))
 
 
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda one: f"{one.page}-{one.kind}")
 def test_example_is_valid(example: Example) -> None:
     assert example.kind in READERS, f"no reader for {example.kind}: add one, or mark the block as text"
     READERS[example.kind](example)
+
+
+def test_examples_of_the_promised_release_are_valid(subtests: pytest.Subtests) -> None:
+    manifests = [Example(path, "yaml", PROMISED.read(path), PROMISED) for path in PROMISED.files("examples/*.yaml")]
+    assert manifests
+    for example in [*examples(PROMISED), *manifests]:
+        with subtests.test(example.page):
+            READERS[example.kind](example)
 
 
 def test_docs_have_json_yaml_and_python_examples() -> None:

@@ -2,14 +2,10 @@
 
 import asyncio
 import os
-import re
 import sys
 from pathlib import Path
 
 from tests.support.paths import ROOT
-
-BLOCKS = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
-"""A fenced Markdown code block, as (language, text)."""
 
 
 async def run(script: str, folder: Path, url: str, **variables: str) -> str:

@@ -23,6 +23,7 @@ class RecordedRequest:
     idempotency_key: str
     callback_url: str
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
+    body: bytes = field(default=b"", repr=False)
     completion_token: str
     arrived_s: float
 
@@ -76,6 +77,7 @@ class Sink:
             completion_token=headers.get("Horae-Completion-Token", ""),
             headers=dict(headers),
             arrived_s=time.time(),
+            body=await incoming.read(),
         )
         self.requests.append(request)
         self.arrived.set()
