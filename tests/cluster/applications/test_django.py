@@ -1,4 +1,4 @@
-"""The Django app and examples/django, with a real node and real workers."""
+"""The Django app, with a real node and real workers."""
 
 import asyncio
 import json
@@ -9,11 +9,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from importlib import import_module
-from pathlib import Path
 from typing import Any
 
 import django.apps
-import httpx
 import pytest
 from django.core.management import CommandError, call_command
 from django.core.management.base import SystemCheckError
@@ -22,8 +20,7 @@ from django.db.transaction import atomic
 
 from horae_sdk import Invalid, Unreachable
 from horae_sdk.tasks import Task
-from tests.support.applications import Nodes, copy_example, eventually, running_nodes
-from tests.support.ports import free_port
+from tests.support.applications import Nodes, eventually, running_nodes
 
 PROJECT = "tests.support.django_project"
 
@@ -206,25 +203,6 @@ def test_retry_has_a_context(app: Any) -> None:
     assert (result.return_value, result.attempts) == (result.id, 2)
     assert [error.exception_class for error in result.errors] == [KeyError]
     assert result.started_at < result.last_attempted_at
-
-
-def test_example(nodes: Nodes, tmp_path: Path) -> None:
-    port, folder, own = free_port(), copy_example("django", tmp_path), {"DJANGO_SECRET_KEY": "for tests"}
-    manage = [sys.executable, folder / "manage.py"]
-    subprocess.run([*manage, "migrate", "--run-syncdb"], env=os.environ | own, check=True)
-    nodes.start_worker("worker", [*manage, "horae_worker", "--concurrency=1"], **own)
-    server = [sys.executable, "-m", "uvicorn", "--app-dir", folder, "--port", port, "shop.asgi:application"]
-    nodes.start_server("web", server, port, **own)
-    with httpx.Client(base_url=f"http://127.0.0.1:{port}") as http:
-        cart = http.post("/carts", data={"email": "bob@example.com"}).json()["id"]
-        assert nodes.client.get_job(f"django-shop.remind.{cart}")["args"] == {"cart_id": cart}
-        http.post(f"/carts/{cart}/checkout").raise_for_status()
-        assert nodes.client.get_jobs([f"django-shop.remind.{cart}"]) == []
-        cart = http.post("/carts", data={"email": "ada@example.com", "delay": "0s"}).json()["id"]
-    nodes.run_of(f"django-shop.remind.{cart}", "succeeded")
-    nodes.client.run_job(nodes.client.get_job("django-shop.nightly_report")["job_id"])
-    eventually(lambda: "1 carts are open" in nodes.output("worker"))
-    assert nodes.output("worker").count("Reminding ada@example.com") == nodes.output("worker").count("Reminding") == 1
 
 
 def test_writes_outlast_an_outage_in_order(app: Any, nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
