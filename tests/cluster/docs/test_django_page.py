@@ -161,3 +161,23 @@ def test_worker_of_one_django_task_runs_it_from_any_queue(project: Project) -> N
             print(result.status, result.return_value, result.task.priority)
     """)
     assert printed.splitlines() == ["SUCCESSFUL 2 0", "SUCCESSFUL 4 100"]
+
+
+@pytest.mark.long
+def test_queue_name_with_other_characters_must_be_renamed(project: Project, tmp_path: Path) -> None:
+    """The promised release ignored `queue_name`, so it accepted any."""
+    project.append("settings.py", PROMISED.block(PAGE, "TASKS ="))
+    project.append("settings.py", 'TASKS["default"]["QUEUES"] = ["default", "images:high", "images-high"]\n')
+    project.append("tasks.py", DJANGO_TASK)
+    enqueue = """
+        from shop.tasks import resize
+
+        try:
+            print(resize.using(queue_name="{}").enqueue(1).status)
+        except ValueError:
+            print("refused")
+    """
+    assert project.run(enqueue.format("images:high"), PYTHONPATH=str(tmp_path / "sdk")) == "READY\n"
+    assert project.run(enqueue.format("images:high")) == "refused\n"
+    assert project.run(enqueue.format("images-high")) == "READY\n"
+    require_step("queue_name")
