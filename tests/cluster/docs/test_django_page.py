@@ -14,6 +14,7 @@ import pytest
 from tests.support.applications import Nodes, copy_example, eventually, running_nodes
 from tests.support.changelog import require_step
 from tests.support.manual import CURRENT, PROMISED, Manual
+from tests.support.marks import long_cases
 from tests.support.ports import free_port
 
 PAGE = "docs/how-to/django.md"
@@ -70,7 +71,7 @@ def project(tmp_path: Path, manual: Manual) -> Iterator[Project]:
         yield project
 
 
-@pytest.mark.parametrize(("manual", "server"), [(CURRENT, "uvicorn"), (PROMISED, "runserver")], ids=str)
+@pytest.mark.parametrize(("manual", "server"), [(CURRENT, "uvicorn"), *long_cases((PROMISED, "runserver"))], ids=str)
 def test_example_reminds_only_the_open_cart(project: Project, server: str) -> None:
     nodes, port = project.nodes, free_port()
     project.start_worker()

@@ -117,7 +117,7 @@ def script_of(manual: Manual, page: str, folder: Path) -> str:
     return script
 
 
-@pytest.mark.parametrize("manual", [CURRENT, PROMISED], ids=str)
+@pytest.mark.parametrize("manual", [CURRENT, *long_cases(PROMISED)], ids=str)
 async def test_quick_start_runs_its_jobs(tmp_path: Path, sink: Sink, manual: Manual) -> None:
     script = EXAMPLE_SERVER.sub(sink.url, script_of(manual, "README.md", tmp_path))
     async with LocalCluster(tmp_path / "cluster", size=1) as cluster, Api(cluster.urls) as api:

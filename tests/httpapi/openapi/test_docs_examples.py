@@ -108,12 +108,11 @@ def test_example_is_valid(example: Example) -> None:
     READERS[example.kind](example)
 
 
-def test_examples_of_the_promised_release_are_valid(subtests: pytest.Subtests) -> None:
+def test_examples_of_the_promised_release_are_valid() -> None:
     manifests = [Example(path, "yaml", PROMISED.read(path), PROMISED) for path in PROMISED.files("examples/*.yaml")]
     assert manifests
     for example in [*examples(PROMISED), *manifests]:
-        with subtests.test(example.page):
-            READERS[example.kind](example)
+        READERS[example.kind](example)
 
 
 def test_docs_have_json_yaml_and_python_examples() -> None:
