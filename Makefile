@@ -28,9 +28,6 @@ sampled = $(shell awk 'BEGIN { n = $(1) * $(SAMPLE); print int(n) + (n > int(n))
 SAMPLE_FLAGS := --sample $(SAMPLE) $(SEED_FLAG)
 PYTEST_LONG := $(PYTEST) -m long -o faulthandler_timeout=0 --hypothesis-profile=ci -p scripts.qualification.sampling $(SAMPLE_FLAGS)
 SOAK_DURATION := 90m
-CHANGES := 200
-# scripts/mutation_score imports its operators, which are not a stable interface.
-MUTMUT := mutmut==3.10.0
 RARELY_IMPORTED := site-packages/(mypyc?|babel|django/contrib|pygments/lexers|selenium|.*/tests)/
 export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 
@@ -38,7 +35,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install demo check check-scripts test test-all test-slow test-coverage test-dist test-long test-upgrade test-newest-python test-kubernetes test-tools docs site sdk record-log cost-budget \
-	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-hostile chaos-short mutants mutation-score fuzz power-cut soak bench-random bench-peers qualify nightly dist wheel release lock clean
+	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-hostile chaos-short mutants fuzz power-cut soak bench-random bench-peers qualify nightly dist wheel release lock clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F'|' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -144,10 +141,6 @@ chaos-short: test-tools  ## Inject a few faults into a real cluster (about 2 min
 
 mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catches each (an hour or more)
 	$(VENV)/bin/python -m scripts.mutants.run $(SAMPLE_FLAGS)
-
-mutation-score: $(DEV)  ## Measure how many random code changes the tests detect (CHANGES=200; 30 minutes)
-	$(UV) install --python $(VENV) --constraint requirements.lock $(MUTMUT)
-	$(VENV)/bin/python -m scripts.mutation_score.run $(SEED_FLAG) --changes $(CHANGES)
 
 # A count of seeds, because a time limit would test less on a busy machine.
 fuzz: $(DEV)  ## Send random API request sequences on virtual time (about 15 minutes)
