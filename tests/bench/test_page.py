@@ -6,8 +6,10 @@ from msgspec.structs import replace
 from bench.catalog import BENCHMARKS
 from bench.harness.receiver import MISSING
 from bench.harness.stats import DELAY_P99
-from bench.results import BARE, Result, Results
+from bench.results import BARE, Result, Results, load_results
 from scripts.generate.performance_page import COMPARISONS, OVERLOAD, RESOURCES, WORKLOADS, fill_page
+from scripts.peers.run import HORAE, PEER_SUFFIX, PEERS
+from tests.support.paths import ROOT
 
 BUILD = {"horae": "0.5.0", "commit": "abc", "python": "3.11"}
 FIGURES = {DELAY_P99: [3], MISSING: [0], BARE: [4_000]}
@@ -41,3 +43,7 @@ def test_a_peer_is_compared_only_under_the_same_conditions(change: dict[str, obj
 
 def test_every_benchmark_is_on_the_page() -> None:
     assert {*WORKLOADS, *COMPARISONS, *OVERLOAD, *RESOURCES} == {*BENCHMARKS, "tasks"}
+
+
+def test_every_stored_result_has_a_benchmark() -> None:
+    assert load_results(ROOT / "bench/results.json").keys() <= {*HORAE, *(name + PEER_SUFFIX for name in PEERS)}
