@@ -11,8 +11,6 @@ from bench.harness.stats import Round
 from node.launcher.cluster import LocalCluster
 from node.launcher.process import running_processes
 
-CPU_PER_RUN, CPU_PER_JOB = "CPU per run (µs)", "CPU per job (µs)"
-
 
 class CpuMeter:
     """Measures CPU time from its creation, by role. Processes with the same role are added up."""

@@ -32,7 +32,6 @@ from tests.support.chaos.histories import (
 )
 
 TAGS = {"n1": {"zone": "a"}, "n2": {"zone": "b"}, "w1": {"zone": "a", "gpu": "yes"}}
-TAGGED = run(2, run_on={"zone": "a"})
 LEASE = Lease(until_ms=EPOCH_MS + 99_000, ends_ms=EPOCH_MS + 99_000, heartbeat_ms=5000, backoff_ms=1000)
 
 

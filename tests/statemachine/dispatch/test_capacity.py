@@ -1,6 +1,5 @@
 """Dispatch constraints: slots per target kind, and node tags."""
 
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -8,7 +7,7 @@ from msgspec.structs import replace
 from statemachine.dispatch.capacity import spare_fraction
 from statemachine.model.records import Run, RunKind, RunState
 from statemachine.model.targets import HttpTarget, NoopTarget
-from statemachine.protocol.commands import Release, RenewSession, Withdraw
+from statemachine.protocol.commands import RenewSession, Withdraw
 from statemachine.runs.lifecycle import create
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import kind_of_lane, run_id_of
@@ -93,10 +92,6 @@ def test_an_unmatched_run_waits_for_a_node_and_blocks_no_other(driver: Driver) -
     outcome = driver.apply(fire(tick(NOW_MS + SECOND, job_id="B")))
     assert claims(outcome) == [("n1", run_id_of("B", NOW_MS + SECOND))]
     assert claims(open_node(driver, "n2", tags={"zone": "mars"})) == [("n2", manual("A", "a"))]
-
-
-def release_of(job_id: str, nonce: str, token: int = 1) -> Any:
-    return Release(now_ms=NOW_MS, run_id=manual(job_id, nonce), token=token)
 
 
 def test_a_team_is_served_oldest_first_across_needs(driver: Driver) -> None:
