@@ -1,17 +1,14 @@
-"""The built wheel, installed with only its runtime dependencies and run outside the source tree."""
+"""The contents of the server's wheel, and its installation beside the SDK's. test_installed.py runs a node from it."""
 
 import subprocess
 import sys
 import sysconfig
-import urllib.request
 import zipfile
 from pathlib import Path
 
 import pytest
 
-from tests.support.browser.dev_node import DevNode
 from tests.support.cluster.previous_release import check_out_previous_release
-from tests.support.packages import install
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.dist
@@ -22,15 +19,6 @@ def wheel() -> Path:
     wheels = list((ROOT / "dist").glob("horae-*.whl"))
     assert len(wheels) == 1, "run `make wheel` first"
     return wheels[0]
-
-
-@pytest.fixture(scope="module")
-def venv_bin(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The bin directory of a new virtual environment with the wheel installed."""
-    venv = tmp_path_factory.mktemp("venv")
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
-    install(venv / "bin/python", wheel)
-    return venv / "bin"
 
 
 @pytest.fixture(autouse=True)
@@ -50,18 +38,6 @@ def test_wheel_contains_every_module_and_dashboard_file(wheel: Path) -> None:
     assert packaged == {
         path.relative_to(ROOT).as_posix().replace("sdk/horae_sdk", "horae/_vendor/horae_sdk") for path in sources
     }
-
-
-def test_installed_node_runs_a_command_and_serves_the_dashboard(venv_bin: Path, tmp_path: Path) -> None:
-    node = DevNode(tmp_path, program=[str(venv_bin / "horae")])
-    try:
-        node.start()
-        job_id = node.create("hello", target={"type": "command", "argv": ["/bin/true"]})
-        node.wait_for_state(node.run(job_id), "succeeded")
-        with urllib.request.urlopen(f"{node.url}/ui/", timeout=30) as response:
-            assert response.headers.get_content_type() == "text/html"
-    finally:
-        node.stop()
 
 
 class Environment:
