@@ -26,8 +26,14 @@ SEED_FLAG := $(if $(SEED),--seed $(SEED))
 SAMPLE := 1
 sampled = $(shell awk 'BEGIN { n = $(1) * $(SAMPLE); print int(n) + (n > int(n)) }')
 SAMPLE_FLAGS := --sample $(SAMPLE) $(SEED_FLAG)
-PYTEST_LONG := $(PYTEST) -m long -o faulthandler_timeout=0 --hypothesis-profile=ci -p scripts.qualification.sampling $(SAMPLE_FLAGS)
-SOAK_DURATION := 90m
+# Each command of a qualification step ends by printing how much it ran. scripts/qualification/samples.py adds these lines up.
+count = && echo 'sample: $(1) of $(2) $(3)'
+seeds = --seeds $(call sampled,$(1)) $(call count,$(call sampled,$(1)),$(1),seeds)
+COUNT_CAMPAIGN := $(call count,1,1,fault campaigns)
+COUNT_CASES := -p scripts.qualification.sampling
+PYTEST_LONG := $(PYTEST) -m long -o faulthandler_timeout=0 --hypothesis-profile=ci $(COUNT_CASES) $(SAMPLE_FLAGS)
+TEST_FLAGS :=
+SOAK_DURATION :=
 RARELY_IMPORTED := site-packages/(mypyc?|babel|django/contrib|pygments/lexers|selenium|.*/tests)/
 export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 
@@ -55,7 +61,7 @@ check-scripts: $(LINTERS)/.installed  ## Lint new JavaScript files and shell scr
 	$(VENV)/bin/python -m scripts.lint_scripts $(LINTERS)/bin
 
 test: $(DEV)  ## Run the fast tests and a real three-node failover (3 to 5 minutes)
-	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)'
+	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)' $(TEST_FLAGS)
 
 test-all: check-scripts test test-slow test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
 
@@ -84,11 +90,11 @@ test-upgrade: $(DEV)  ## Upgrade from the previous release with crashes, then to
 
 test-newest-python:  ## Run `make test` on Python 3.15 (needs micromamba)
 	micromamba create --quiet --yes --prefix $(abspath build/python) --override-channels --channel conda-forge python=3.15
-	$(MAKE) test VENV=build/newest PYTHON=$(abspath build/python)/bin/python
+	$(MAKE) test VENV=build/newest PYTHON=$(abspath build/python)/bin/python TEST_FLAGS='$(COUNT_CASES)'
 
 test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docker Compose (needs root and micromamba)
 	scripts/install-kubernetes $(KUBERNETES_TOOLS)
-	scripts/with-kubernetes $(PYTEST) -m kubernetes tests/kubernetes
+	scripts/with-kubernetes $(PYTEST) $(COUNT_CASES) -m kubernetes tests/kubernetes
 
 test-tools: $(DEV)  ## Install Docker, Chromium and the other programs that some tests need (system packages need root)
 	scripts/install-test-tools $(VENV)/bin
@@ -112,49 +118,50 @@ cost-budget: $(DEV)  ## Record the current cost of a create, a run and an idle m
 chaos: chaos-sim chaos-live chaos-hostile  ## Inject faults into simulated clusters and a real one (30 to 60 minutes; see docs/concepts/chaos.md)
 
 chaos-sim: $(DEV)
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,110)
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,25) --nodes 5
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,6) --hostile
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,8) --leases --faults isolate,one-way
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,2) --leases --faults leave
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,6) --names
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,8) --groups
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,8) --groups --faults pause
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,6) --backlogs
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,4) --backlogs --faults destination-down,no-egress
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,8) --faults kill-chain
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,8) --faults worker
-	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --seeds $(call sampled,4) --leases --faults worker
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) $(call seeds,110)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --nodes 5 $(call seeds,25)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --hostile $(call seeds,6)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --leases --faults isolate,one-way $(call seeds,8)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --leases --faults leave $(call seeds,2)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --names $(call seeds,6)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --groups $(call seeds,8)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --groups --faults pause $(call seeds,8)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --backlogs $(call seeds,6)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --backlogs --faults destination-down,no-egress $(call seeds,4)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --faults kill-chain $(call seeds,8)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --faults worker $(call seeds,8)
+	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --leases --faults worker $(call seeds,4)
 
 chaos-live: test-tools
 	rm -rf build/next && $(VENV)/bin/python -m scripts.next_build build/next
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --upgrade-to build/next
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --workers 0 --upgrade-to build/next
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --nemesis kill-worker,pause-worker,partition-worker,kill-gateway,revoke-token
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --upgrade-to build/next $(COUNT_CAMPAIGN)
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --workers 0 --upgrade-to build/next $(COUNT_CAMPAIGN)
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --nemesis kill-worker,pause-worker,partition-worker,kill-gateway,revoke-token $(COUNT_CAMPAIGN)
 
 # The attack saturates the nodes' cores. Beside other work, the other team is late whatever Horae does.
 chaos-hostile: test-tools
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 10s --hostile --nemesis kill,pause
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 10s --hostile --nemesis kill,pause $(COUNT_CAMPAIGN)
 
 chaos-short: test-tools  ## Inject a few faults into a real cluster (about 2 minutes)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)
 
 mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catches each (an hour or more)
 	$(VENV)/bin/python -m scripts.mutants.run $(SAMPLE_FLAGS)
+	@$(VENV)/bin/python -m scripts.qualification.count_mutants $(SAMPLE)
 
 # A count of seeds, because a time limit would test less on a busy machine.
 fuzz: $(DEV)  ## Send random API request sequences on virtual time (about 15 minutes)
-	$(VENV)/bin/horae chaos fuzz $(SEED_FLAG) --seeds $(call sampled,240)
+	$(VENV)/bin/horae chaos fuzz $(SEED_FLAG) $(call seeds,240)
 
 power-cut: $(DEV)  ## Cut the power of real nodes under load, which drops their unsynced writes (9 minutes; needs root)
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 4m --nemesis power-cut
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --nemesis power-cut,wipe,defrag
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 4m --nemesis power-cut $(COUNT_CAMPAIGN)
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --nemesis power-cut,wipe,defrag $(COUNT_CAMPAIGN)
 
-soak: test-tools  ## Check that a real cluster leaks nothing under a steady load with faults (SOAK_DURATION=90m)
-	$(VENV)/bin/python -m scripts.qualification.soak $(SEED_FLAG) --duration $(SOAK_DURATION)
+soak: test-tools  ## Check that a real cluster leaks nothing under a steady load with faults (90 minutes, or SOAK_DURATION=20m)
+	$(VENV)/bin/python -m scripts.qualification.soak $(SEED_FLAG) $(if $(SOAK_DURATION),--duration $(SOAK_DURATION))
 
 bench-random: $(RUNTIME)  ## Check delivery under 20 random workloads (about 12 minutes; needs an idle machine)
-	$(VENV)/bin/horae bench random $(SEED_FLAG) --runs 20
+	$(VENV)/bin/horae bench random $(SEED_FLAG) --runs 20 $(call count,20,20,seeds)
 
 bench-peers: $(DEV) $(PEER)/bin/procrastinate $(PEER)/lib/node_modules/graphile-worker  ## Compare Horae with Graphile Worker and procrastinate (10 minutes; needs micromamba, Node.js and nginx)
 	$(VENV)/bin/python -m scripts.peers.run --peers $(PEER) --save bench/results.json
@@ -168,7 +175,7 @@ $(PEER)/bin/procrastinate: | $(DEV)
 	$(VENV)/bin/python -m venv --without-pip $(PEER)
 	$(UV) install --python $(PEER)/bin/python procrastinate 'psycopg[binary]'
 
-qualify: test-tools  ## Run or resume the checks of a release, or only STEPS='fuzz soak' (at most two hours; needs root)
+qualify: test-tools  ## Run or resume a sample of the long checks, or only STEPS='fuzz soak' (at most two hours; needs root)
 	$(VENV)/bin/python -m scripts.qualification.driver $(STEPS)
 
 nightly: test-tools  ## Run the steps of `make qualify` at full length on fresh seeds (several hours; needs root)

@@ -16,6 +16,7 @@ from click.testing import CliRunner
 from chaos.live.plan import DEFAULT_KINDS
 from horae.cli.tools import chaos_live
 from scripts.qualification.driver import RECORD, SKIPPED, STEPS, git, qualify
+from scripts.qualification.samples import read_sample
 from scripts.qualification.soak import growth, process_usage
 from tests.support.paths import ROOT
 
@@ -122,11 +123,27 @@ class TestDriver:
         assert run("soak", "--nightly")[1][1] == ""
         assert RECORD.read_text() == record
 
+    def test_records_and_prints_the_sum_of_the_counts(self) -> None:
+        set_recipe("echo 'sample: 28 of 110 seeds'; echo 'sample: 1 of 2 seeds'; test $@ = chaos-sim")
+        run("chaos-sim", "fuzz")
+        assert recorded("chaos-sim")["sample"] == {"unit": "seeds", "ran": 29, "full": 112, "share": 0.259}
+        assert "sample" not in recorded("fuzz")
+        assert re.search(
+            r"chaos-sim +passed +29 of 112 seeds \(25.9%\)", CliRunner().invoke(qualify, "--status").output
+        )
+
+    def test_status_runs_nothing_and_passes_only_for_this_code(self) -> None:
+        assert run("--status", "fuzz") == (1, [])
+        run("fuzz")
+        assert run("--status", "fuzz") == (0, [])
+        assert run("--status") == (1, [])
+        Path("Makefile").write_text("")
+        assert run("--status", "fuzz") == (1, [])
+
     def test_keeps_a_pass_until_the_code_changes(self) -> None:
         _, first = run("chaos-sim")
         for path in ("docs/image.svg", "node/DESIGN.md", "tests/test_new.py"):
             commit(path, "")
-        commit(str(RECORD), RECORD.read_text())
         assert run("chaos-sim") == (0, [])
         commit("node/tests.py", "")
         assert run("chaos-sim")[1] not in ([], first)
@@ -207,6 +224,27 @@ def test_sample_keeps_every_test_but_repeats_and_depends_only_on_the_seed(tmp_pa
     assert collect(1) == first != collect(2)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("processes", ["0", "2"])
+def test_sample_counts_the_cases_that_ran(processes: str, tmp_path: Path) -> None:
+    source = "import pytest\n@pytest.mark.parametrize('n', range(40))\ndef test_many(n): pass\ndef test_one(): pass\n"
+    (tmp_path / "test_cases.py").write_text(source + "def test_skipped(): pytest.skip()\ndef test_deselected(): pass")
+    command = [sys.executable, "-m", "pytest", "--disable-plugin-autoload", "-p", "xdist", "-n", processes]
+    options = ["-p", "scripts.qualification.sampling", "--sample=0.1", "-k", "not deselected"]
+    sample = read_sample(subprocess.check_output(command + options, cwd=tmp_path, text=True))
+    assert sample and (sample.ran, sample.full) == (5, 42)
+
+
+def test_every_fault_campaign_is_counted() -> None:
+    steps = ["bench-random", "chaos-hostile", "chaos-live", "power-cut", "chaos-sim", "fuzz"]
+    recipe = subprocess.check_output(["make", "--dry-run", *steps, "SAMPLE=0.25"], cwd=ROOT, text=True)
+    commands = re.findall(r"horae (?:chaos|bench) .*", recipe)
+    assert commands
+    for command in commands:
+        seeds = re.search(r"--(?:seeds|runs) (\d+)", command)
+        assert f"&& echo 'sample: {seeds[1] if seeds else 1} of " in command
+
+
 @pytest.mark.parametrize("missing", [[], ["not root"]])
 def test_driver_recognizes_skipped_faults(
     missing: list[str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -221,7 +259,7 @@ def test_driver_recognizes_skipped_faults(
 @pytest.mark.parametrize("step", [name for name, step in STEPS.items() if step.is_seeded])
 def test_seed_reaches_every_command_of_a_step(step: str) -> None:
     recipe = subprocess.check_output(["make", "--dry-run", step, "SEED=77"], cwd=ROOT, text=True)
-    commands = re.findall(r"(?:horae chaos|horae bench|qualification\.\w+|mutants\.run) .*", recipe)
+    commands = re.findall(r"(?:horae chaos|horae bench|qualification\.(?:soak|sampling)|mutants\.run) .*", recipe)
     assert commands and all("--seed 77" in command for command in commands)
 
 

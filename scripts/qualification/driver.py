@@ -1,4 +1,4 @@
-"""`make qualify`: run the checks that a release must pass, and record their results in qualification.json."""
+"""`make qualify`: run a sample of the long checks, and record each result and how much was run."""
 
 import asyncio
 import fcntl
@@ -20,12 +20,14 @@ import click
 import msgspec
 
 from bench.harness.machine import describe_machine
+from scripts.qualification.samples import Sample, read_sample
 
 TIME_LIMIT_S = 2 * 3600
 CLEAN_UP_S = 60
 """The time that an interrupted step gets to stop its nodes and remove its mounts."""
-RECORD = Path("qualification.json")
 LOGS = Path("build/qualify")
+RECORD = LOGS / "qualification.json"
+"""scripts/release copies this file to the artefacts."""
 PYTEST_OPTIONS = "-rfEs --color=no -o verbosity_test_cases=1"
 """With a line per test, the log names a failure long before the step ends."""
 SKIPPED = re.compile(r"^SKIPPED .*|^.*; (?:skipping .* faults|injecting only .*)$", re.MULTILINE)
@@ -33,7 +35,7 @@ SKIPPED = re.compile(r"^SKIPPED .*|^.*; (?:skipping .* faults|injecting only .*)
 OWN_NETWORK = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 
 # Git pathspecs. A step lists what cannot affect it, so that a new folder affects every step.
-NOT_CODE = ("docs", "*.md", "mkdocs.yml", "bench/results.json", "tests", ".ci", ".github", str(RECORD))
+NOT_CODE = ("docs", "*.md", "mkdocs.yml", "bench/results.json", "tests", ".ci", ".github")
 ASSETS = ("deploy", "examples", "httpapi/ui", "scripts/standalone")
 SIMULATORS = ("chaos/sim", "chaos/fuzz", "scripts/mutants")
 CHAOS = (*SIMULATORS, "chaos/checkers", "chaos/model")
@@ -110,6 +112,8 @@ class Outcome(msgspec.Struct, kw_only=True, omit_defaults=True):
     commit: str
     command: str
     first_seed: int | None = None
+    sample: Sample | None = None
+    """None if the step failed or was interrupted, because its remaining commands then print no counts."""
     started_at: str
     duration_s: int | None = None
     machine: dict[str, str]
@@ -137,6 +141,11 @@ class Qualification:
             return "not run"
         is_outdated = outcome.result == "passed" and not STEPS[name].has_code_of(outcome.commit)
         return "outdated" if is_outdated else outcome.result
+
+    def report(self) -> str:
+        """Return a line per step, with its status and the sample that it ran."""
+        samples = {name: outcome.sample for name, outcome in self._outcomes.items() if outcome.sample}
+        return "\n".join(f"{name:20} {self.status(name):12} {samples.get(name, '')}".rstrip() for name in STEPS)
 
     async def run(self, names: Sequence[str]) -> None:
         """Run the steps that have not passed on this code. At the time limit, interrupt them and raise TimeoutError."""
@@ -180,12 +189,17 @@ class Qualification:
         started_s = time.monotonic()
         code = await run_logged([*step.launcher(), *command], log)
         outcome.duration_s = round(time.monotonic() - started_s)
-        outcome.problems = SKIPPED.findall(log.read_text(errors="replace"))
+        output = log.read_text(errors="replace")
+        outcome.sample = None if code else read_sample(output)
+        outcome.problems = SKIPPED.findall(output)
         if not step.has_code_of(commit):
             outcome.problems.append("the code changed while the step ran")
         outcome.result = "failed" if code else "incomplete" if outcome.problems else "passed"
         self._save()
-        click.echo("\n  ".join([f"  {name}: {outcome.result} after {outcome.duration_s} s", *outcome.problems]))
+        summary = f"  {name}: {outcome.result} after {outcome.duration_s} s"
+        if outcome.sample:
+            summary += f"; ran {outcome.sample}"
+        click.echo("\n  ".join([summary, *outcome.problems]))
 
     def _save(self) -> None:
         partial = LOGS / "partial.json"
@@ -210,26 +224,33 @@ async def run_logged(command: Sequence[str], log: Path) -> int:
                 await asyncio.wait_for(process.wait(), CLEAN_UP_S)
 
 
-@click.command()
-@click.argument("steps", nargs=-1, type=click.Choice(list(STEPS)))
-@click.option("--nightly", is_flag=True, help="Run the steps at full length, and leave qualification.json unchanged.")
-def qualify(steps: tuple[str, ...], nightly: bool) -> None:
-    """Run those of the STEPS (default: all) that have not passed on this code. Exits with 1 unless they all pass."""
-    if changes := git("status", "--porcelain", "--", f":!{RECORD}"):
+def run_steps(steps: Sequence[str], *, is_nightly: bool) -> Qualification:
+    """Run the steps until they end or the time limit passes. Raises ClickException if the tree is dirty or in use."""
+    if changes := git("status", "--porcelain"):
         raise click.ClickException(f"the record names a commit, so commit or remove these changes:\n{changes}")
-    steps = steps or tuple(STEPS)
     LOGS.mkdir(parents=True, exist_ok=True)
     with (LOGS / "lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise click.ClickException("another qualification is running in this folder; wait for it to end") from None
-        qualification = Qualification(is_nightly=nightly)
+        qualification = Qualification(is_nightly=is_nightly)
         try:
             asyncio.run(qualification.run(steps))
         except TimeoutError:
             click.echo("The time limit has passed. Run the command again for the remaining steps.")
-    click.echo("\n".join(f"{name:24} {qualification.status(name)}" for name in STEPS))
+    return qualification
+
+
+@click.command()
+@click.argument("steps", nargs=-1, type=click.Choice(list(STEPS)))
+@click.option("--nightly", is_flag=True, help="Run the steps at full length, and leave qualification.json unchanged.")
+@click.option("--status", is_flag=True, help="Run nothing, and report what qualification.json says about this code.")
+def qualify(steps: tuple[str, ...], nightly: bool, status: bool) -> None:
+    """Run those of the STEPS (default: all) that have not passed on this code. Exits with 1 unless they all pass."""
+    steps = steps or tuple(STEPS)
+    qualification = Qualification(is_nightly=False) if status else run_steps(steps, is_nightly=nightly)
+    click.echo(qualification.report())
     if any(qualification.status(name) != "passed" for name in steps):
         raise SystemExit(1)
 

@@ -24,9 +24,11 @@ from bench.harness.receiver import Receiver, run_receiver
 from horae.cli.support.options import POSITIVE_DURATION
 from node.launcher.cluster import LocalCluster
 from node.launcher.process import run_horae, running_processes
+from scripts.qualification.samples import sample_line
 from tests.support.paths import ROOT
 
 MIB = 1024 * 1024
+FULL_MINUTES = 90
 ROUNDS = 3
 SAMPLE_EVERY_S = 5.0
 ONE_OFF_EVERY_S = 2.0
@@ -242,7 +244,7 @@ async def run_soak(root: Path, duration_s: float, seed: int) -> list[tuple[str, 
 
 
 @click.command()
-@click.option("--duration", required=True, type=POSITIVE_DURATION)
+@click.option("--duration", default=f"{FULL_MINUTES}m", show_default=True, type=POSITIVE_DURATION)
 @click.option("--seed", default=0, help="Random seed of the faults' durations.")
 def soak(duration: float, seed: int) -> None:
     """Run the soak test. The logs, the data and samples.csv stay in build/soak until the next run."""
@@ -253,6 +255,7 @@ def soak(duration: float, seed: int) -> None:
         print(f"{'ok' if passed else 'FAILED':6}  {description}")
     if not all(passed for _, passed in checks):
         raise click.ClickException(f"the soak failed; see {root}")
+    print(sample_line(int(duration / 60), FULL_MINUTES, "minutes"))
 
 
 if __name__ == "__main__":
