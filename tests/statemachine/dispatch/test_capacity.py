@@ -1,6 +1,5 @@
 """Dispatch constraints: slots per target kind, and node tags."""
 
-
 import pytest
 from msgspec.structs import replace
 

@@ -76,7 +76,6 @@ class Simulator:
         self.now = 0.0
         self.checker = SafetyChecker()
         self.trace = blake2b(digest_size=16)
-        self.traced = 0
         self.healing = False
         self.is_applying = False
         self.slow_applies = 0
@@ -111,7 +110,6 @@ class Simulator:
         self.now = max(self.now, end)
 
     def note(self, *facts: object) -> None:
-        self.traced += 1
         self.trace.update(repr((round(self.now, 9), facts)).encode())
 
     def run(self) -> None:
