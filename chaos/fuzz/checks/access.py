@@ -26,7 +26,7 @@ _RULES = (
     (r"GET /v1/cluster/(snapshot|history/.*)", "admin", False),
     ("GET /v1/cluster/findings", "viewer", True),
     (r"GET /(metrics|v1/cluster/.*)", "viewer", False),
-    (r"GET .*|POST /v1/(jobs|changes):(validate|batchGet)", "viewer", True),
+    (r"GET .*|POST /v1/(jobs|changes):(validate|batchGet|preview)", "viewer", True),
     ("POST /v1/changes", "operator", True),
     (r"POST /v1/(jobs/.*:rollback|applications/.*:purge)", "editor", True),
     (r"POST /v1/(jobs/|runs|backfills|groups|applications).*:\w+", "operator", True),
