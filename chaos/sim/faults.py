@@ -197,7 +197,7 @@ def _parse_fault(at_s: float, description: str, members: Sequence[str]) -> Fault
 
 
 def kill(faults: FaultInjector) -> str:
-    """Kill a node, immediately or at a crash point."""
+    """Kill a node, at once or in the middle of a write."""
     node, point = faults.pick_node(), faults.draw_crash_point()
     node.kill_at(point)
     return f"{node.name} {point or 'immediately'}"
@@ -212,7 +212,9 @@ def kill_all(faults: FaultInjector) -> str:
 
 
 def kill_chain(faults: FaultInjector) -> str:
-    """Isolate one follower, kill the others before they commit an append, then kill the leader.
+    """Kill followers before they save a write, then the leader.
+
+    One follower is isolated first.
 
     The leader stays down, so every write that it acknowledged must be on the disks of the followers that restart.
     """
@@ -239,7 +241,10 @@ def _crash_after(
 
 
 def absent_tagged(faults: FaultInjector) -> str:
-    """Keep the only node that can run the pinned jobs down for much longer than their misfire grace period."""
+    """Stop the only node that some jobs may run on.
+
+    It stays down for much longer than the jobs' misfire grace period.
+    """
     node = faults.nodes[faults.world.members[-1]]
     node.crash("absent", ABSENT_S)
     return f"{node.name} for {ABSENT_S}s"
@@ -253,7 +258,7 @@ def leave(faults: FaultInjector) -> str:
 
 
 def pause(faults: FaultInjector) -> str:
-    """Pause one or both processes of a node, as with SIGSTOP."""
+    """Suspend a node, or one of its processes, as with SIGSTOP."""
     node, which, seconds = (
         faults.pick_node(),
         faults.rng.choice(["both", "both", "node", "log"]),
@@ -291,7 +296,7 @@ def _roll_when_back(faults: FaultInjector, order: list[str], starts: int, until_
 
 
 def transfer(faults: FaultInjector) -> str:
-    """Transfer leadership repeatedly."""
+    """Hand leadership to another node repeatedly."""
     times, every_s = faults.rng.randint(3, 10), faults.rng.choice([0.3, 1.0])
     for number in range(times):
         faults.later(number * every_s, _transfer_leadership, faults)
@@ -308,7 +313,7 @@ def _transfer_leadership(faults: FaultInjector) -> None:
 
 
 def partition(faults: FaultInjector) -> str:
-    """Split the cluster into two random groups."""
+    """Split the network into two random groups of nodes."""
     side = {name for name in faults.world.members if faults.rng.random() < 0.5}
     seconds = faults.rng.choice(CUTS_S)
     faults.world.network.cut_links(faults.links(lambda one, other: (one in side) != (other in side)), seconds)
@@ -316,21 +321,21 @@ def partition(faults: FaultInjector) -> str:
 
 
 def isolate(faults: FaultInjector) -> str:
-    """Cut all links to and from one node."""
+    """Cut one node off from the network."""
     node, seconds = faults.pick_node(), faults.rng.choice(CUTS_S)
     faults.cut_off(node.name, seconds)
     return f"{node.name} {seconds}s"
 
 
 def one_way(faults: FaultInjector) -> str:
-    """Cut either the inbound or the outbound links of one node."""
+    """Let one node only send, or only receive."""
     node, seconds, inbound = faults.pick_node(), faults.rng.choice(CUTS_S), faults.rng.random() < 0.5
     faults.world.network.cut_links(faults.links(lambda one, other: (other if inbound else one) == node.name), seconds)
     return f"{node.name} {'inbound' if inbound else 'outbound'} {seconds}s"
 
 
 def flap(faults: FaultInjector) -> str:
-    """Cut and restore a node's links repeatedly."""
+    """Disconnect and reconnect a node repeatedly."""
     node, times = faults.pick_node(), faults.rng.randint(3, 12)
     one_way = faults.rng.random() < 0.3
     links = faults.links(lambda one, other: node.name == one or (node.name == other and not one_way))
@@ -343,7 +348,10 @@ def flap(faults: FaultInjector) -> str:
 
 
 def swizzle(faults: FaultInjector) -> str:
-    """Cut off several nodes in turn and reconnect them in random order (FoundationDB's swizzle-clogging)."""
+    """Disconnect several nodes, and reconnect them in any order.
+
+    FoundationDB calls this swizzle-clogging.
+    """
     count = faults.rng.randint(2, len(faults.world.members))
     names = faults.rng.sample(faults.world.members, count)
     frees_s = [2.0 + faults.rng.uniform(0.0, 4.0) for _ in names]
@@ -355,7 +363,10 @@ def swizzle(faults: FaultInjector) -> str:
 
 
 def ring(faults: FaultInjector) -> str:
-    """Partition the nodes so that each sees a different majority: its neighbours on a ring."""
+    """Let each node reach only its neighbours.
+
+    Each node then sees a different majority.
+    """
     members = faults.rng.sample(faults.world.members, len(faults.world.members))
     reach = (len(members) // 2) // 2 or 1
     place = {name: number for number, name in enumerate(members)}
@@ -370,7 +381,7 @@ def ring(faults: FaultInjector) -> str:
 
 
 def bridge(faults: FaultInjector) -> str:
-    """Split the cluster into two halves, with one node that can reach both."""
+    """Split the network, but let one node reach both halves."""
     members = faults.rng.sample(faults.world.members, len(faults.world.members))
     middle = len(members) // 2
     left, right = set(members[:middle]), set(members[middle + 1 :])
@@ -384,7 +395,7 @@ def bridge(faults: FaultInjector) -> str:
 
 
 def lag(faults: FaultInjector) -> str:
-    """Add latency to some links."""
+    """Delay the messages between some nodes."""
     links, where = _some_links(faults)
     by_s, seconds = faults.rng.choice(LAGS_S), faults.rng.choice(NETWORK_FAULTS_S)
     faults.world.network.delay_links(links, by_s, seconds)
@@ -392,7 +403,7 @@ def lag(faults: FaultInjector) -> str:
 
 
 def narrow(faults: FaultInjector) -> str:
-    """Limit the bandwidth of some links."""
+    """Limit the bandwidth between some nodes."""
     links, where = _some_links(faults)
     rate, seconds = faults.rng.choice(BYTES_PER_S), faults.rng.choice(NETWORK_FAULTS_S)
     faults.world.network.throttle_links(links, rate, seconds)
@@ -421,7 +432,7 @@ def reset_storm(faults: FaultInjector) -> str:
 
 
 def old_socket(faults: FaultInjector) -> str:
-    """Replace a connection, then deliver messages from the old one."""
+    """Deliver messages from a connection that was replaced."""
     faults.world.network.replay_old_connection(faults.rng)
     return ""
 
@@ -430,7 +441,7 @@ def old_socket(faults: FaultInjector) -> str:
 
 
 def slow_disk(faults: FaultInjector) -> str:
-    """Delay a node's disk commits."""
+    """Slow down one node's disk."""
     node, slow_s, seconds = faults.pick_node(), faults.rng.choice([0.05, 0.3, 2.0, 8.0]), faults.rng.choice([1.0, 5.0])
     if node.raft is not None:
         node.raft.slow_s = slow_s
@@ -439,7 +450,7 @@ def slow_disk(faults: FaultInjector) -> str:
 
 
 def slow_disks(faults: FaultInjector) -> str:
-    """Delay the disk commits of all members."""
+    """Slow down every node's disk."""
     slow_s, seconds = faults.rng.choice(SLOW_COMMITS_S), faults.rng.choice([5.0, 15.0])
     for name in faults.world.members:
         if (raft := faults.nodes[name].raft) is not None:
@@ -472,7 +483,9 @@ def wipe(faults: FaultInjector) -> str:
 
 
 def wipe_chain(faults: FaultInjector) -> str:
-    """Isolate a minority, then wipe one majority node and crash the others.
+    """Erase a node's disk during a partition, and crash others.
+
+    A minority is isolated, and the erased and crashed nodes are the majority.
 
     The acknowledged writes then exist only on the crashed nodes, so the remaining nodes must not elect a leader.
     """
@@ -493,7 +506,10 @@ def wipe_chain(faults: FaultInjector) -> str:
 
 
 def damage(faults: FaultInjector) -> str:
-    """Corrupt a stopped node's database. The node must fail to start; its disk is then replaced."""
+    """Corrupt a stopped node's database.
+
+    The node must fail to start; its disk is then replaced.
+    """
     node, how = faults.pick_node(), faults.rng.choice(CORRUPTIONS)
     return f"{node.name} {how}{_if_allowed(faults, lambda: node.damage_disk(how))}"
 
@@ -514,7 +530,10 @@ def _all_disks_intact(faults: FaultInjector) -> bool:
 
 
 def clock(faults: FaultInjector) -> str:
-    """Step or slew a node's wall clock. Only one clock is far off at a time."""
+    """Set a node's clock wrong, at once or gradually.
+
+    Only one clock is far off at a time.
+    """
     node, by_s, drifts = faults.pick_node(), faults.rng.choice(JUMPS_S), faults.rng.random() < 0.2
     if abs(by_s) > SMALL_OFFSET_S_MAX:
         by_s += math.copysign(OFFSET_SPACING_S * list(faults.nodes).index(node.name), by_s)
@@ -535,7 +554,10 @@ def _drift(faults: FaultInjector, node: SimulatedNode, to_s: float) -> None:
 
 
 def clock_step(faults: FaultInjector) -> str:
-    """Step the wall clocks of all hosts, or of a majority of the members, by the same amount, and correct them."""
+    """Set most or all clocks wrong by the same amount.
+
+    It steps the clocks of all hosts, or of a majority of the members, and later corrects them.
+    """
     rng, members = faults.rng, faults.world.members
     by_s, seconds, stagger_s = rng.choice(STEPS_S), rng.choice(STEP_DURATIONS_S), rng.choice(STEP_STAGGERS_S)
     majority, is_everyone = rng.sample(members, len(members) // 2 + 1), rng.random() < 0.6
@@ -561,7 +583,7 @@ def _hold_step(
 
 
 def freeze(faults: FaultInjector) -> str:
-    """Stop a node's wall clock for a while."""
+    """Stop a node's clock for a while."""
     node, seconds = faults.pick_node(), faults.rng.choice(CLOCK_GLITCHES_S)
     node.clock.frozen_s = faults.world.loop.time()
     faults.later(seconds, _thaw, node)
@@ -573,7 +595,7 @@ def _thaw(node: SimulatedNode) -> None:
 
 
 def strobe(faults: FaultInjector) -> str:
-    """Make a node's wall clock jump back and forth."""
+    """Make a node's clock jump back and forth."""
     node, by_s, seconds = faults.pick_node(), faults.rng.choice(CLOCK_GLITCHES_S), faults.rng.choice(DURATIONS_S)
     node.clock.strobe_s = by_s
     faults.later(seconds, _stop_strobe, node)
@@ -588,7 +610,7 @@ def _stop_strobe(node: SimulatedNode) -> None:
 
 
 def slow_targets(faults: FaultInjector) -> str:
-    """Make one node's target calls take 100 times as long."""
+    """Make the calls of one node's jobs take 100 times as long."""
     node, seconds = faults.pick_node(), faults.rng.choice(DURATIONS_S)
     node.target_faults.slowdown = TARGET_SLOWDOWN
     faults.later(seconds, _restore_target_speed, node)
@@ -600,7 +622,10 @@ def _restore_target_speed(node: SimulatedNode) -> None:
 
 
 def no_egress(faults: FaultInjector) -> str:
-    """Make a member's or a worker's connections to targets fail, at once or after the connect timeout."""
+    """Keep one node from connecting to the jobs' targets.
+
+    The node is a member or a worker. Its connections fail at once or after the connect timeout.
+    """
     host = faults.rng.choice([*(faults.nodes[name] for name in faults.world.members), *faults.workers.values()])
     seconds, delay_s = faults.rng.choice(NO_EGRESS_S), faults.rng.choice((0.001, CONNECT_TIMEOUT_S))
     faults.world.trace_event("no egress", host.name)
@@ -610,7 +635,10 @@ def no_egress(faults: FaultInjector) -> str:
 
 
 def destination_down(faults: FaultInjector) -> str:
-    """Make the targets unavailable to every host: connections fail or time out, or a proxy answers in their place."""
+    """Make the jobs' targets unavailable to every node.
+
+    Connections fail or time out, or a proxy answers in their place.
+    """
     seconds, answer = faults.rng.choice(NO_EGRESS_S), faults.rng.choice(list(REFUSALS))
     delay_s = faults.rng.choice((0.001, CONNECT_TIMEOUT_S))
     name, value, description = faults.rng.choice(
@@ -627,14 +655,17 @@ def destination_down(faults: FaultInjector) -> str:
 
 
 def target(faults: FaultInjector) -> str:
-    """Kill a node during its next target call."""
+    """Kill a node while it calls a job's target."""
     node, edge = faults.pick_node(), faults.rng.choice(TARGET_CRASH_POINTS)
     node.target_faults.crash_point = edge
     return f"{node.name} {edge}"
 
 
 def echo(faults: FaultInjector) -> str:
-    """Propose old result reports again as new proposals, as a node would after a lost lease or a lost response."""
+    """Send the results of old attempts again.
+
+    They are new proposals, as a node would make after a lost lease or a lost response.
+    """
     node, times = faults.pick_node(), faults.rng.randint(1, 20)
     picks = [faults.rng.random() for _ in range(times)]
     reports = faults.world.truth.reports
@@ -648,7 +679,10 @@ def echo(faults: FaultInjector) -> str:
 
 
 def learner(faults: FaultInjector) -> str:
-    """Kill, restart, pause, isolate or wipe the learner. If the plan allows it, sometimes remove it permanently."""
+    """Kill, suspend, isolate or erase a non-voting member.
+
+    It may also be restarted or, if the plan allows it, removed permanently.
+    """
     rng = faults.rng
     which, removable, cut_s, pause_s = (
         rng.choice(LEARNER_FAULTS),
@@ -682,7 +716,9 @@ def learner(faults: FaultInjector) -> str:
 
 
 def worker(faults: FaultInjector) -> str:
-    """Inject one of WORKER_FAULTS into a stateless worker, or into the member that it is connected to.
+    """Disturb a worker, or the node that it is connected to.
+
+    The fault is one of WORKER_FAULTS.
 
     A task worker is also killed or suspended.
     """
@@ -765,3 +801,8 @@ KINDS: dict[str, Callable[[FaultInjector], str]] = {
     "destination-down": destination_down,
 }
 """Faults by command-line name. Seeds draw from it by position, so a change alters what existing seeds do."""
+
+
+def summary_of(kind: str) -> str:
+    """Return the first line of a fault's docstring, which the command's help shows."""
+    return (KINDS[kind].__doc__ or "").partition("\n")[0]

@@ -19,7 +19,8 @@ from node.base.text import MIB, read_text
 from node.base.wording import plural
 
 DURATION_S = 60
-PROGRESS_EVERY = 200
+PROGRESS_EVERY_S = 5.0
+"""The least time between two lines of progress. A line appears only when a scenario has ended."""
 FINDINGS_SHOWN = 5
 SCENARIO_BYTES_MAX = 128 * MIB
 
@@ -51,20 +52,30 @@ def fuzz(
     first_seed = secrets.randbelow(10**9) if seed is None else seed
     click.echo(f"starting at seed {first_seed}", err=True)
     clock = SystemClock()
-    deadline_s = clock.monotonic() + (duration or (math.inf if seeds else DURATION_S))
+    started_s = shown_s = clock.monotonic()
+    deadline_s = started_s + (duration or (math.inf if seeds else DURATION_S))
     with closing(search(first_seed, jobs=1 if seeds == 1 else jobs or os.cpu_count() or 1)) as results:
         for done, findings in enumerate(results, start=1):
-            if findings or done == seeds or clock.monotonic() >= deadline_s:
+            now_s = clock.monotonic()
+            if findings or done == seeds or now_s >= deadline_s:
                 break
-            if done % PROGRESS_EVERY == 0:
-                click.echo(f"{done} scenarios passed", err=True)
+            if now_s - shown_s >= PROGRESS_EVERY_S:
+                shown_s = now_s
+                click.echo(_progress(done, seeds, now_s - started_s, deadline_s - now_s), err=True)
     last_seed = first_seed + done - 1
     if findings:
         click.echo(f"# FAILED ({findings[0].check}): horae chaos fuzz --seed {last_seed} --seeds 1")
+        click.echo("removing the steps that the failure does not need; this can take minutes", err=True)
         steps = shrink_scenario(generate(last_seed), findings[0].check)
         click.echo("\n".join(map(str, steps)))
         _fail(run_scenario(steps))
     click.echo(f"passed: seeds {first_seed} to {last_seed}")
+
+
+def _progress(done: int, seeds: int | None, took_s: float, left_s: float) -> str:
+    passed = plural(done, "scenario") if seeds is None else f"{done} of {plural(seeds, 'scenario')}"
+    left = "" if left_s == math.inf else f", {left_s:.0f} s left"
+    return f"{passed} passed in {took_s:.0f} s{left}"
 
 
 def _replay(file: BinaryIO) -> None:

@@ -16,6 +16,7 @@ from bench.harness.machine import commit_of_build
 from chaos.history.events import Violation
 from chaos.history.file import write_history
 from chaos.sim.campaign import FAULT_KINDS, STEPS, Campaign, SeedVerdict
+from chaos.sim.faults import summary_of
 from chaos.sim.parallel import run_campaign
 from chaos.sim.shrinking import shrink_seed
 from horae.cli.tools.chaos_report import PAGE, write_page
@@ -50,7 +51,13 @@ def _numbers(context: click.Context, parameter: click.Parameter, value: str | No
     return tuple(sorted({int(part) for part in parts}))
 
 
-@click.command()
+def _fault_list() -> str:
+    """Return the help's list of faults. `\\b` keeps click from joining its lines."""
+    width = max(map(len, FAULT_KINDS))
+    return "\n".join(["\b", "Faults:", *(f"  {kind:{width}}  {summary_of(kind)}" for kind in sorted(FAULT_KINDS))])
+
+
+@click.command(epilog=_fault_list())
 @click.option("--seed", default=0, show_default=True, help="Random seed of the first simulation.")
 @click.option(
     "--seeds",
@@ -80,7 +87,7 @@ def _numbers(context: click.Context, parameter: click.Parameter, value: str | No
 @click.option(
     "--faults",
     callback=partial(parse_kinds, "fault", FAULT_KINDS),
-    help="Comma-separated fault types to inject. [default: all]",
+    help="Comma-separated fault types to inject; --help describes each. [default: all]",
 )
 @click.option(
     "--only",

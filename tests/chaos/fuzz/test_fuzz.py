@@ -207,6 +207,13 @@ def test_a_count_of_seeds_replaces_the_default_duration(
     assert result.stdout == f"passed: seeds 7 to {last_seed}\n"
 
 
+def test_progress_is_shown_between_scenarios(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("horae.cli.tools.chaos_fuzz.PROGRESS_EVERY_S", 0)
+    monkeypatch.setattr("chaos.fuzz.runner.run_seed", lambda seed: [])
+    result = CliRunner().invoke(fuzz, ["--seed", "7", "--seeds", "3", "--jobs", "1"])
+    assert [line.split()[:3] for line in result.stderr.splitlines()[1:]] == [["1", "of", "3"], ["2", "of", "3"]]
+
+
 BURST_AND_EDIT = parse_scenario("""
 4 PUT /v1/groups/g {"paused": true, "max_concurrent": 100}
 4 POST /v1/jobs {"name": "a", "schedule": "@every 1s", "overlap_policy": "allow", "max_retries": 0, "group": "g", \
