@@ -4,7 +4,6 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 
-from chaos.checkers.retention import MIN_RETENTION_MS
 from chaos.history.allowances import Allowance
 from chaos.history.calendar_oracle import CalendarOracle
 from chaos.history.events import (
@@ -20,6 +19,7 @@ from chaos.history.events import (
 )
 from chaos.history.queries import Redrives, acknowledged, backfill_id_of, latest_state
 from chaos.history.tick_oracle import job_ticks
+from chaos.model.retention import MIN_RETENTION_MS
 from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind
 
 ADVANCE_S = Allowance(12.0, "concepts/how-it-works.md#background-work", "backfill advances within 12 s")

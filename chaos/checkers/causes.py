@@ -15,6 +15,7 @@ from chaos.history.lifetimes import Attempt, Lifetime
 from chaos.history.periods import during
 from chaos.history.queries import backfill_id_of, is_recorded, requested_outage_retries, requested_retries
 from chaos.history.windows import CLOCK_ERROR_MAX_S
+from chaos.model import backoff
 from chaos.model.overdue import may_have_given_way
 from statemachine.model.records import RunState
 
@@ -89,8 +90,7 @@ class _Ending:
         job, attempts = self._job, self._life.attempts
         if not attempts or attempts[-1].answer is None:
             return 0.0
-        backoff_s = min(job.backoff_base_s * job.backoff_multiplier ** (len(attempts) - 1), job.backoff_max_s)
-        return backoff_s * (1 + job.backoff_jitter)
+        return backoff.delay(job, len(attempts)).latest_s
 
     def _has_used_its_retries(self) -> bool:
         last, limit = self._life.attempts[-1].answer, min(map(requested_retries, self._definitions))

@@ -3,7 +3,6 @@
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
-from chaos.checkers.retention import may_have_expired
 from chaos.history.allowances import MAINTENANCE_S, OBSERVATION_LAG_S
 from chaos.history.events import (
     Archived,
@@ -30,6 +29,7 @@ from chaos.history.queries import (
     with_pulls_as_calls,
 )
 from chaos.history.windows import is_preempted_start, outlasts
+from chaos.model.retention import Retention
 from statemachine.model.records import Run, RunKind, RunState
 
 CHANGES = ("pause", "resume", "update")
@@ -271,8 +271,9 @@ def no_unrequested_dismissals(history: History) -> Iterator[Violation]:
     """Check that a dead run is in the dead list, unless a request may have dismissed it or it may have expired."""
     requests = _dismissals(history, "ok", "info")
     for state in history.states:
+        retention = Retention(history, state)
         for run in _dead_runs(state, is_listed=False):
-            if not any(_selects(one, run) for one in requests) and not may_have_expired(history, state, run):
+            if not any(_selects(one, run) for one in requests) and not retention.may_have_expired(run.run_id):
                 yield Violation("indexes", f"{state.node}: dead run {run.run_id} is not listed, but was not dismissed")
 
 

@@ -14,6 +14,7 @@ from chaos.history.lifetimes import Attempt, Lifetime
 from chaos.history.periods import NEVER, Periods, during
 from chaos.history.queries import claims_of, is_recorded, latest_state
 from chaos.history.windows import clock_spread_s
+from chaos.model import backoff
 from chaos.model.overdue import place
 
 IDLE_S = Allowance(2.0, "concepts/chaos.md#checks", "loses at most 2 s")
@@ -52,16 +53,15 @@ def lag_s(history: History, at_s: float) -> float:
 
 def _busy(obstacles: Obstacles, life: Lifetime) -> Periods:
     """Return when the run had an attempt in progress or was backing off. A redrive restarts the backoff."""
-    job, busy, backoffs = life.job, NEVER, 0
+    job, busy, failures = life.job, NEVER, 0
     for attempt in life.attempts:
         busy |= _in_progress(obstacles, life, attempt) & during(0.0, attempt.freed_s)
         if attempt.is_retried or attempt.is_refused:
-            backoff_s = min(job.backoff_base_s * job.backoff_multiplier**backoffs, job.backoff_max_s)
-            until_s = attempt.freed_s + backoff_s * (1 + job.backoff_jitter)
+            failures += 1
+            until_s = attempt.freed_s + backoff.delay(job, failures).latest_s
             if attempt.is_refused:
                 until_s += obstacles.return_s(job, during(attempt.freed_s, until_s))
             busy |= during(attempt.freed_s, until_s)
-            backoffs += 1
     return busy
 
 

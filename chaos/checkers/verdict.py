@@ -48,6 +48,7 @@ from chaos.history.events import (
     Violation,
 )
 from chaos.history.queries import leased_claims, pulled_claims
+from chaos.model.retention import expired_runs_are_pruned, no_early_pruning
 from statemachine.model.records import RunState
 
 Checker = Callable[[History], Iterator[Violation]]
@@ -301,9 +302,9 @@ CHECKS: tuple[Check, ...] = (
     Check("notifications", notifications.recoveries_are_notified, _notifications("recovered"), "recoveries"),
     Check("notifications", notifications.alerts_follow_health, _notifications("unhealthy", "dead"), "alerts"),
     Check("notifications", notifications.no_spurious_notifications, _notifications(), "notifications"),
-    Check("retention", retention.no_early_pruning, _entries(Pruned), "pruned runs"),
+    Check("retention", no_early_pruning, _entries(Pruned), "pruned runs"),
     Check("retention", retention.pruned_runs_stay_deleted, _entries(Pruned), "pruned runs"),
-    Check("retention", retention.expired_runs_are_pruned, _entries(Pruned), "pruned runs"),
+    Check("retention", expired_runs_are_pruned, _entries(Pruned), "pruned runs"),
     Check("history", retention.archived_runs_are_kept, _entries(Archived), "archived runs"),
     Check("history", retention.files_are_durable, _entries(FileListed), "history files"),
     Check("history", retention.members_have_all_files, _entries(FileListed), "history files"),

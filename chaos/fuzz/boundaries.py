@@ -9,7 +9,7 @@ from typing import Any, get_args
 
 from chaos.fuzz.definitions import INCREMENTAL, SECRET, START_S, Draw
 from chaos.fuzz.scenario import EPOCH_MS, Json, Step
-from chaos.fuzz.target import CONFIDENTIAL, REFUSALS
+from chaos.fuzz.target import CONFIDENTIAL, REFUSALS, RETRY_AFTER_S
 from node.base.clock import rfc3339
 from statemachine.model.job_spec import OverlapPolicy
 
@@ -18,6 +18,8 @@ FAILING = {"args": {"outcome": "failed"}, "backoff_base_s": 0.5, "backoff_jitter
 LOCK = {"overlap_policy": "skip", "lease_s": 10}
 END_S = 32
 """Just after midnight UTC, at which calendars change."""
+SCANNED_S = 150
+"""The time by which a retention scan must have pruned the expired runs that ended by second 15."""
 
 
 def boundary_scenario(seed: int) -> list[Step]:
@@ -209,6 +211,50 @@ def _timed_pauses(draw: Draw) -> Iterator[Step]:
     yield Step(9, "POST", "/v1/jobs/{snoozed}:pause", {"until": _at(draw.pick(18, 20))})
 
 
+def _placement(draw: Draw) -> Iterator[Step]:
+    """Give jobs tags and a target type that only some nodes have. Every worker has joined by second 22."""
+    command = {"target": {"type": "command", "argv": ["/bin/true"]}}
+    yield Step(0, "DISABLE", "n3", "command")
+    yield _job("unsupported", **command, run_on={"host": "n3"})
+    everywhere = {"all_nodes": True, "run_at": _at(22)}
+    yield _job("all_with_type", **everywhere, **command)
+    yield _job("all_with_tag", **everywhere, run_on={"host": draw.pick("n1", "n2")})
+    yield _job("all_unmatched", **everywhere, run_on={"host": "missing"})
+    yield _job("all_retried", **everywhere, args={"outcome": "uneven"}, max_retries=1, backoff_base_s=0.5)
+
+
+def _backoffs(draw: Draw) -> Iterator[Step]:
+    """Let a redrive, a timeout, jitter and a shorter Retry-After each decide a backoff."""
+    calm = FAILING | {"max_retries": 2, "team": "calm"}
+    yield _job("restarted", **calm, backoff_multiplier=3)
+    yield Step(15, "POST", "/v1/runs/{restarted.dead}:redrive")
+    yield _job("timing_out", **calm | {"args": {"takes_s": 3}, "backoff_base_s": draw.pick(2, 3)}, timeout_s=1)
+    spread = {"max_retries": 4, "backoff_base_s": 20, "backoff_multiplier": 1, "backoff_jitter": draw.pick(0.05, 0.1)}
+    yield _job("spread", **calm | spread)
+    slow = {"backoff_base_s": RETRY_AFTER_S + draw.pick(1, 2), "backoff_multiplier": 1}
+    yield _job("slower_than_asked", **slow, team="asked", args={"outcome": "limited"})
+
+
+def _retention(draw: Draw) -> Iterator[Step]:
+    """Let runs expire by each setting of a job and of its team. The scans are at seconds 60 and 120."""
+    ticks = _every(1, 8, 14)
+    yield _job("counted", **ticks, keep_runs=draw.pick(2, 3))
+    yield _job("counted_parents", **ticks, keep_runs=draw.pick(3, 4), all_nodes=True, run_on={"host": "n1"})
+    yield _job("young", **ticks, keep_days=_days(draw.pick(150, 180)))
+    yield _job("ended_late", **_every(2, 8, 10), keep_days=_days(90), args={"takes_s": 40}, team="lasting")
+    yield Step(START_S, "PUT", "/v1/teams/counting", {"keep_runs": 2})
+    yield _job("counted_by_team", **ticks, team="counting")
+    yield _job("counted_despite_team", **ticks, team="counting", keep_runs=draw.pick(4, 5))
+    yield Step(START_S, "PUT", "/v1/teams/aging", {"keep_days": _days(10)})
+    yield _job("aged_by_team", **ticks, team="aging")
+    yield _job("young_despite_team", **ticks, team="aging", keep_days=_days(200))
+    yield Step(SCANNED_S, "GET", "/v1/jobs/{counted}/runs")
+
+
+def _days(seconds: float) -> float:
+    return seconds / 86_400
+
+
 GROUPS: tuple[Callable[[Draw], Iterator[Step]], ...] = (
     _schedules,
     _misfires,
@@ -223,4 +269,7 @@ GROUPS: tuple[Callable[[Draw], Iterator[Step]], ...] = (
     _waits,
     _resumes,
     _moves,
+    _placement,
+    _backoffs,
+    _retention,
 )

@@ -80,6 +80,8 @@ class Client:
     def play(self, step: Step) -> None:
         """Wait for the time of the step and perform it. Raises Failed."""
         cluster = self._cluster
+        if step.verb == "DISABLE":
+            return  # It applies when the cluster is created.
         self._wait_until(step.at_s)
         if step.verb == "LATENCY":
             cluster.latency_s = step.body
@@ -155,6 +157,8 @@ class Client:
         for token in readers:
             _require(reads.check_run_reads(self._model, token, partial(self._get, token=token)))
             unaccounted += reads.check_verification(self._model, token, partial(self._get, token=token))
+            for job in (one for one in jobs if token.team in (None, one.team)):
+                _require(reads.check_stats(self._model, job, partial(self._get, token=token)))
         for job in jobs:
             _require(reads.check_versions(self._model, job, self._get))
         return unaccounted
@@ -372,7 +376,7 @@ class Client:
         model = self._model
         if job_id in model.jobs:
             return
-        job = JobModel(job_id=job_id, name=body["name"], workers=model.workers)
+        job = JobModel(job_id=job_id, name=body["name"], workers=model.workers, disabled_types=model.disabled_types)
         model.operations.append(operation("create", job_id, body, when))
         shown, _ = self._send("GET", f"/v1/jobs/{job_id}")
         if shown.ok:  # A one-off may have run and deleted itself already.
@@ -456,8 +460,9 @@ class Client:
     def _read_histories(self) -> None:
         for job in self._model.jobs.values():
             listed = {run["run_id"]: run for run in self._history(job)}
-            _require(reads.check_history(self._model, job, listed, self._cluster.now_ms))
-            job.pruned |= job.runs.keys() - listed.keys()
+            _require(reads.check_history(job, listed))
+            for run_id in sorted(job.runs.keys() - listed.keys()):
+                job.unlisted_ms.setdefault(run_id, self._cluster.now_ms)
             job.runs |= listed
         self._history_read_s = self._cluster.now_s
 

@@ -43,6 +43,8 @@ def history_of(cluster: MemoryCluster, model: Model) -> h.History:
         workers=list(model.workers),
         tags={node: {"host": node} for node in NAMES}
         | {node: {"host": node.rpartition("/")[2], **token.tags} for node, token in model.workers.items()},
+        disabled_types=model.disabled_types,
+        unlisted_s={run_id: seconds(at_ms) for job in model.jobs.values() for run_id, at_ms in job.unlisted_ms.items()},
         commit_s=2 * cluster.latency_max_s,
     )
 
@@ -100,6 +102,7 @@ def _call_end(call: Call) -> h.TargetCallEnd:
         outcome=str(call.outcome),
         refuses_retry=call.refuses_retry,
         status=429 if call.is_rate_limited else _STATUSES.get(call.refusal or ""),
+        retry_after_s=call.retry_after_s,
     )
 
 

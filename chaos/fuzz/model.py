@@ -17,6 +17,7 @@ from chaos.history.allowances import PROMPT_S, Allowance
 from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import History, Operation
 from chaos.history.tick_oracle import ticks_of, with_moves
+from chaos.model.backoff import Backoff
 from node.base.clock import unix_ms
 
 FINAL = ("succeeded", "dead", "cancelled", "skipped")
@@ -87,6 +88,7 @@ class Revision:
     definition: Json
     """The job's fields, after the client has verified them against its request."""
     workers: dict[str, Token]
+    disabled_types: dict[str, list[str]]
     started: Span
     """The time span within which this revision was committed."""
     paused: Span | None = None
@@ -108,7 +110,16 @@ class Revision:
         return 0 if self["max_retries"] == 0 or self["delivery"] == "at_most_once" else 7
 
     @property
+    def backoff(self) -> Backoff:
+        return Backoff(*(self[name] for name in Backoff._fields))
+
+    @property
     def nodes(self) -> list[str]:
+        """The nodes that may get the job's runs."""
+        return [node for node in self._matching if self["target"]["type"] not in self.disabled_types.get(node, ())]
+
+    @property
+    def _matching(self) -> list[str]:
         """The members that match `run_on`, and the workers that do and whose token allows the job."""
         wanted = (self["run_on"] or {}).items()
         return [name for name in NAMES if wanted <= {"host": name}.items()] + [
@@ -146,12 +157,14 @@ class JobModel:
     job_id: str
     name: str
     workers: dict[str, Token]
+    disabled_types: dict[str, list[str]]
     revisions: list[Revision] = field(default_factory=list)
     deleted: bool = False
     paused_until_ms: int | None = None
     runs: dict[str, Json] = field(default_factory=dict)
     """The last seen state of every run that the job's history ever listed, by run ID."""
-    pruned: set[str] = field(default_factory=set)
+    unlisted_ms: dict[str, int] = field(default_factory=dict)
+    """When the history first lacked one of `runs`, by run ID."""
     manual_runs: list[str] = field(default_factory=list)
     backfills: list[Json] = field(default_factory=list)
     overrides: list[Json] = field(default_factory=list)
@@ -207,6 +220,7 @@ class JobModel:
                 version=len(self.revisions) + 1,
                 definition=definition,
                 workers=self.workers,
+                disabled_types=self.disabled_types,
                 started=when,
                 paused=None if before is None else before.paused,
             )
@@ -240,6 +254,8 @@ class Model:
     tokens: list[Token] = field(default_factory=list)
     workers: dict[str, Token] = field(default_factory=dict)
     """The token of each worker, by node ID."""
+    disabled_types: dict[str, list[str]] = field(default_factory=dict)
+    """The target types that a node cannot run, by node ID."""
     joined_ms: dict[str, int] = field(default_factory=dict)
     """The time by which each worker had started, by node ID."""
     exchanges: list[Exchange] = field(default_factory=list)

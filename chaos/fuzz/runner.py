@@ -26,7 +26,7 @@ from chaos.fuzz.model import Finding, Model
 from chaos.fuzz.scenario import EPOCH_MS, Step
 from chaos.fuzz.target import scripted_executors
 from chaos.model import job as policies
-from chaos.model.judge import judge
+from chaos.model.judge import RETENTION_RULES, judge
 from chaos.sim.campaign import MEMORY_DISK
 from chaos.sim.hosts.node import ARCHIVE
 from chaos.sim.parallel import worker_pool
@@ -42,9 +42,14 @@ def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Find
     """Play a scenario on a new cluster, and record it in `model`. Returns no findings if it passed. Deterministic."""
     model = model or Model()
     model.requires_tokens = any(step.caller for step in steps)
+    for step in steps:
+        if step.verb == "DISABLE":
+            model.disabled_types.setdefault(step.subject, []).append(step.body)
     settings = {"archive": ARCHIVE, "requires_tokens": model.requires_tokens}
     cluster: MemoryCluster
-    executors = partial(scripted_executors, calls=model.calls, now_ms=lambda: cluster.now_ms)
+    executors = partial(
+        scripted_executors, calls=model.calls, now_ms=lambda: cluster.now_ms, disabled_types=model.disabled_types
+    )
     with (
         TemporaryDirectory(prefix="horae-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None) as root,
         closing(MemoryCluster(Path(root), executors, epoch_ms=EPOCH_MS, **settings)) as cluster,
@@ -75,10 +80,12 @@ def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Find
 
 
 def check_scenario(model: Model) -> Iterator[Finding]:
-    """Judge a finished scenario by the model of the policies, and then by the fuzzer's own checks."""
+    """Judge a finished scenario by the model, and then by the fuzzer's own checks."""
     assert model.history is not None
     judged = policies.Model(model.history)
     yield from (Finding(breach.rule, breach.message) for breach in judge(judged))
+    for rule in RETENTION_RULES:
+        yield from (Finding(rule.__name__, violation.message) for violation in rule(model.history))
     for check in (check_runs, check_timing):
         yield from check(model, judged)
     for other in (check_receivers, check_previous_successes, check_limits):

@@ -16,7 +16,8 @@ refers to something that does not exist is ignored, so any step can be removed. 
 KILL (SIGKILL) and STOP (SIGTERM) take nodes down for some seconds. `LATENCY log SECONDS` sets the log's latency.
 `WORKER w1` starts a worker with the newest token of that name; start it before the jobs. `IMPOSTOR w1` connects like
 that worker, and reports the runs of other teams. `STALL a` reports that the job `a` has stalled a node. `SWEEP api`
-sends every read of the API, and every write that the caller must be refused.
+sends every read of the API, and every write that the caller must be refused. `DISABLE n3 "command"` keeps a node
+from running a target type, for the whole scenario.
 
 The cluster requires tokens if any step has a caller: a token's name, or one of `access.OUTSIDERS` or
 `sign_on.CALLERS`. The other steps then use a bootstrap token.
@@ -38,6 +39,7 @@ _FORMS = (
     re.compile(_START + r"(GET|POST|PUT|PATCH|DELETE) (/\S*)(?: ([{\[].*))?"),
     re.compile(_START + r"(KILL|STOP|LATENCY) ((?<=Y )log|n[123](?:,n[123])*) (\d+(?:\.\d+)?)"),
     re.compile(_START + r"(WORKER|IMPOSTOR|STALL|SWEEP) (\w+)()"),
+    re.compile(_START + r'(DISABLE) (\w+) ("\w+")'),
 )
 
 

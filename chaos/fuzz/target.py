@@ -10,7 +10,7 @@ HTTP attempts go through the real executor, over connections in memory. The path
 import asyncio
 import json
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -118,11 +118,13 @@ class Notification(NamedTuple):
     headers: Mapping[str, str] | None = None
 
 
-def scripted_executors(node: str, calls: list[Call], now_ms: Callable[[], int]) -> dict[str, Executor]:
-    """Return a node's executor for each target type. All of them append to `calls`."""
+def scripted_executors(
+    node: str, calls: list[Call], now_ms: Callable[[], int], disabled_types: Mapping[str, Sequence[str]]
+) -> dict[str, Executor]:
+    """Return a node's executor for each target type that is not disabled on it. All of them append to `calls`."""
     kinds = {"http": _HttpTarget, "kubernetes": _RemoteTarget, "noop": _NoopTarget}
     kinds |= dict.fromkeys(("command", "container", "grpc"), _Target)
-    return {name: kind(node, calls, now_ms) for name, kind in kinds.items()}
+    return {name: kind(node, calls, now_ms) for name, kind in kinds.items() if name not in disabled_types.get(node, ())}
 
 
 class _Target:

@@ -15,6 +15,7 @@ from node.interface.responses import VerificationResponse
 from statemachine.model.groups import GroupSpec
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Backfill, Job, Run, RunState
+from statemachine.model.targets import Target
 
 OUTAGE_STATUSES = (502, 503, 504)
 """The statuses that may use one of a job's `outage_retries`."""
@@ -159,7 +160,7 @@ class Operation:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Definition:
-    """The fields of a job that docs/concepts/policies.md refers to."""
+    """The fields of a job that the model refers to."""
 
     expressions: tuple[str, ...]
     run_at_ms: int | None
@@ -181,7 +182,14 @@ class Definition:
     kill_grace_s: float
     run_on: Mapping[str, str]
     target_type: str
+    target: Target
     all_nodes: bool
+    backoff_base_s: float
+    backoff_multiplier: float
+    backoff_max_s: float
+    backoff_jitter: float
+    keep_days: float | None
+    keep_runs: int | None
     move_ticks: str | None = None
     work_week: tuple[str, ...] = ()
 
@@ -246,6 +254,17 @@ class QuotaSet:
     team: str
     max_concurrent: int | None
     at_s: float = 0.0
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TeamRetentionSet:
+    """A team's new retention settings. None means that the team has no such setting."""
+
+    index: int
+    at_s: float
+    team: str
+    keep_days: float | None = None
+    keep_runs: int | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -469,6 +488,7 @@ Truth = (
     JobChanged | JobAutoChanged | ClusterPaused | CalendarSet | QuotaSet | Claimed | Started | Finished | Withdrawn
     | Detached | Completed | Released | Redriven | Pruned | Archived | FileListed | BackfillStepped | BackfillCancelled
     | SessionOpened | SessionEnded | Adopted | LeaseExpired | BucketsAssigned | TokenChanged | RunChanged
+    | TeamRetentionSet
 )  # fmt: skip
 """An event in the applied Raft log."""
 
@@ -510,6 +530,8 @@ class TargetCallEnd:
     """True if the target failed with status 410 or `Horae-Retry: never`."""
     status: int | None = None
     """The status of the target's response, if the harness recorded one."""
+    retry_after_s: float = 0.0
+    """The delay that the response asked for."""
 
     @property
     def is_rate_limit(self) -> bool:
@@ -729,6 +751,10 @@ class History:
     """Names of the worker nodes."""
     tags: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """Tags by node name."""
+    disabled_types: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """The target types that a node cannot run, by node name."""
+    unlisted_s: Mapping[str, float] = field(default_factory=dict)
+    """When a client first missed a run that its job's history had listed, by run ID."""
     task_slots: int = 0
     """The number of tasks that all task workers together can run at once."""
     task_workers_ready_s: float = 0.0

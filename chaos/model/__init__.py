@@ -1,1 +1,1 @@
-"""The model of docs/concepts/policies.md, by which every harness judges ticks. Quoted titles are its sections."""
+"""The model by which every harness judges jobs. A module quotes the pages that it names, or the policies page."""

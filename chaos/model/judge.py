@@ -3,7 +3,8 @@
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from chaos.model import limits, missed, overdue, overlap, records, skips
+from chaos.history.events import History, Violation
+from chaos.model import backoff, limits, missed, overdue, overlap, placement, records, retention, skips
 from chaos.model.job import Job, Model
 
 Rule = Callable[[Job], Iterator[str]]
@@ -25,8 +26,18 @@ RULES: dict[Rule, str] = {
     missed.missed_ticks_follow_their_policy: "no-silent-skips",
     missed.missed_ticks_catch_up_in_order: "concurrency-limits",
     missed.paused_jobs_start_no_ticks: "effective-changes",
+    backoff.no_retry_is_early: "at-least-once",
+    placement.nodes_get_only_their_target_types: "placement",
+    placement.node_runs_stay_on_their_node: "placement",
 }
 """Each rule, with the guarantee that it belongs to."""
+
+RETENTION_RULES: tuple[Callable[[History], Iterator[Violation]], ...] = (
+    retention.no_early_pruning,
+    retention.only_expired_runs_are_hidden,
+    retention.expired_runs_are_pruned,
+)
+"""The rules that judge the whole history. `judge` leaves them out, because a report lists each by itself."""
 
 
 class Breach(NamedTuple):
@@ -36,7 +47,7 @@ class Breach(NamedTuple):
 
 
 def judge(model: Model) -> Iterator[Breach]:
-    """Yield every way in which a history contradicts the page."""
+    """Yield every way in which a history breaks one of RULES."""
     for job in model.jobs.values():
         for rule, guarantee in RULES.items():
             for message in rule(job):

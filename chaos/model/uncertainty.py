@@ -12,7 +12,7 @@ from chaos.history.allowances import JITTER_S, PROMPT_S, ROUNDING_S, STEP_COMMIT
 from chaos.history.conditions import LINGERING_FAULTS, RECOVERED_S, Conditions
 from chaos.history.events import ClusterPaused, History
 from chaos.history.periods import NEVER, Periods, during, union
-from chaos.history.windows import CLOCK_ERROR_MAX_S, clock_lag_s, clock_lead_s, clock_spread_s
+from chaos.history.windows import CLOCK_ERROR_MAX_S, clock_lag_s, clock_lead_s, clock_spread_s, estimate_lag_s
 
 OUTAGE_EDGES_S = Allowance(6.0, "concepts/policies.md#missed-ticks", "near an outage's ends")
 PENDING_S = Allowance(20.0, "concepts/chaos.md#allowances", "a command by up to 20 s")
@@ -62,6 +62,12 @@ class Uncertainty:
     def lead_s(self, at_s: float, node: str | None = None) -> float:
         """Return the most by which one node, or any, may have acted early."""
         return clock_lead_s(self._history, at_s, node) if self._history.clock_errors else ROUNDING_S
+
+    def timer_error_s(self, from_s: float, until_s: float) -> float:
+        """Return the most by which a wait may seem too short, if one node starts it and another ends it."""
+        if not self._history.clock_errors:
+            return self.error_s(from_s)
+        return self.error_s(from_s) + self.lead_s(until_s) + estimate_lag_s(self._history, from_s)
 
     def decided(self, committed_s: float) -> Span:
         """Return when the cluster, by its own clock, decided something that it committed at this time."""

@@ -37,6 +37,7 @@ from chaos.history.events import (
     SessionEnded,
     SessionOpened,
     Started,
+    TeamRetentionSet,
     TokenChanged,
     Truth,
     Withdrawn,
@@ -263,7 +264,15 @@ def _of_command(
     index: int, at_s: float, command: c.Command, reply: c.AnyReply, token_id: str | None
 ) -> Sequence[Truth]:
     if isinstance(command, c.PutTeam) and reply.code == "ok":
-        return [QuotaSet(index=index, at_s=at_s, team=command.team.team, max_concurrent=command.team.max_concurrent)]
+        team = command.team
+        return [
+            QuotaSet(index=index, at_s=at_s, team=team.team, max_concurrent=team.max_concurrent),
+            TeamRetentionSet(
+                index=index, at_s=at_s, team=team.team, keep_days=team.keep_days, keep_runs=team.keep_runs
+            ),
+        ]
+    if isinstance(command, c.DeleteTeam) and reply.code == "ok":
+        return [TeamRetentionSet(index=index, at_s=at_s, team=command.team)]
     if isinstance(command, c.ExpireLeases) and reply.code == "ok":
         return [LeaseExpired(index=index, at_s=at_s, run_id=run_id, node=command.node) for run_id in command.run_ids]
     if isinstance(command, c.Finish | c.Abandon):

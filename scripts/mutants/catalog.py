@@ -542,6 +542,64 @@ MUTANTS: dict[str, Mutant] = {
         "stats.failed_attempts >= notify.threshold",
         FUZZ,
     ),
+    # Placement
+    "node-offers-every-target-type": Mutant(
+        "node.session.lease_client:BaseSessionClient._open_command", " | unsupported", "", FUZZ
+    ),
+    "all-nodes-ignores-target-type": Mutant(
+        "statemachine.runs.node_runs:node_matches", "node_state.session.kind_slots.get(kind) != 0 and ", "", FUZZ
+    ),
+    "all-nodes-ignores-run-on": Mutant(
+        "statemachine.runs.node_runs:node_matches", " and run_on.items() <= node_state.session.tags.items()", "", FUZZ
+    ),
+    "node-run-retries-elsewhere": Mutant(
+        "statemachine.dispatch.dispatcher:_Dispatcher._capacity_for",
+        "str(run.node)",
+        "str(run.node) if run.attempt == 1 else min(self._nodes)",
+        FUZZ,
+    ),
+    "unmatched-parent-is-not-dead": Mutant(
+        "statemachine.dispatch.fan_out:_end",
+        'Transition.EXHAUST, "no_matching',
+        'Transition.CANCEL, "no_matching',
+        FUZZ,
+    ),
+    # Retention
+    "keep-runs-keeps-one-too-few": Mutant(
+        "statemachine.history.retention:_last_kept", "keep.runs - 1", "max(keep.runs - 2, 0)", FUZZ
+    ),
+    "keep-runs-keeps-one-too-many": Mutant(
+        "statemachine.history.retention:_last_kept", "keep.runs - 1", "keep.runs", FUZZ
+    ),
+    "keep-runs-counts-node-runs": Mutant(
+        "statemachine.history.retention:_last_kept", "node_runs=False", "node_runs=True", FUZZ
+    ),
+    "keep-days-halved": Mutant("statemachine.history.retention:retention_rule", "* 1000", "* 500", FUZZ),
+    "age-counts-from-due-time": Mutant("statemachine.history.retention:ended_ms", "run.finished_ms or 0", "0", FUZZ),
+    "team-keep-runs-overrides-job": Mutant(
+        "statemachine.history.retention:retention_of", "if job.keep_runs is None", "if team.keep_runs", FUZZ
+    ),
+    "team-keep-days-ignored": Mutant(
+        "statemachine.history.retention:retention_of", "if job.keep_days is None", "if False", FUZZ
+    ),
+    "pruning-resets-stats": Mutant(
+        "statemachine.history.retention:_prune",
+        "add_expired(ctx,",
+        "ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.job_stats)\n        add_expired(ctx,",
+        FUZZ,
+    ),
+    # Backoff
+    "redrive-keeps-backoff": Mutant(
+        "statemachine.runs.redrive:restart", "**_AFRESH,", '**_AFRESH | {"backoffs": run.backoffs},', FUZZ
+    ),
+    "retry-after-shortens-backoff": Mutant("node.policy.retry:retry_at_ms", "max(delay_s, min(", "max(0, min(", FUZZ),
+    "backoff-jitter-shortens": Mutant("node.policy.retry:backoff_s", "1 + job", "1 - job", FUZZ),
+    "backoff-jitter-exceeds-its-fraction": Mutant(
+        "node.policy.retry:backoff_s", "job.backoff_jitter * random()", "bool(job.backoff_jitter) * random()", FUZZ
+    ),
+    "timeout-does-not-back-off": Mutant(
+        "node.runner.outcomes:report_of", "if retries\n", "if outcome.kind is OutcomeKind.FAILED\n", FUZZ
+    ),
     # Requests and replication
     "max-retries-zero-means-default": Mutant(
         "node.policy.validation:admit", "request.max_retries is None", "not request.max_retries"

@@ -114,7 +114,7 @@ class _Failures:
         limit, revisions = self.settings["pause_on_failure"], self.job.revisions
         redrives = [path for _, path, _ in self.model.writes if path.endswith(":redrive")]
         is_redriven = any(path == "/v1/runs:redrive" or self.job.job_id in path for path in redrives)
-        if limit is None or self.job.pruned or is_redriven:
+        if limit is None or self.job.unlisted_ms or is_redriven:
             return
         results = sorted(
             (unix_ms(run["finished_at"]), run["state"], run["kind"])

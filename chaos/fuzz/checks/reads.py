@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 from chaos.fuzz.definitions import SIGNING_KEY, TEAMS
 from chaos.fuzz.model import FINAL, PROMPT_MS, Finding, JobModel, Model, Token
-from chaos.fuzz.scenario import Json, second
+from chaos.fuzz.scenario import Json
 from chaos.model.ticks import jitters_s
 from executor.http.signing import SECRET_MASK
 from node.base.clock import rfc3339, unix_ms
@@ -40,17 +40,10 @@ def contains(shown: Any, requested: Any) -> bool:
     )
 
 
-def check_history(model: Model, job: JobModel, listed: dict[str, Json], now_ms: int) -> Iterator[Finding]:
-    """Compare a job's history with its last reading. Only retention removes a run, and a success never changes."""
-    rules = _rules(model, job)
-    keep_runs, keep_days = (min(rule.get(name) or inf for rule in rules) for name in ("keep_runs", "keep_days"))
+def check_history(job: JobModel, listed: dict[str, Json]) -> Iterator[Finding]:
+    """Check that no success has changed since the last reading of a job's history. The model judges missing runs."""
     for run_id, run in job.runs.items():
-        if run_id not in listed and run_id not in job.pruned:
-            newer = sum(other > run.get("parent_run_id", run_id) for other in listed.keys() | job.runs.keys())
-            ended_ms = unix_ms(run["finished_at"] or run["due_at"])
-            if newer < keep_runs and now_ms - ended_ms < keep_days * 86_400_000:
-                yield Finding("lost-run", f"job {job.name}: the run due at {second(unix_ms(run['due_at']))} is gone")
-        elif run["state"] == "succeeded" and (now := listed.get(run_id, run)) | {"job_name": run["job_name"]} != run:
+        if run["state"] == "succeeded" and (now := listed.get(run_id, run)) | {"job_name": run["job_name"]} != run:
             yield Finding("changed-run", f"job {job.name}: {run} became {now}")
 
 
@@ -132,7 +125,7 @@ def check_job_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:
 
 
 def check_run_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:
-    """Check the searches for runs, the dead list, statistics and logs, for the jobs whose histories stand still."""
+    """Check the searches for runs, the dead list and logs, for the jobs whose histories stand still."""
     known = {
         job.job_id: job
         for job in model.jobs.values()
@@ -179,12 +172,17 @@ def _rules(model: Model, job: JobModel) -> list[Json]:
     return [*(one.definition for one in job.revisions), *model.values(f"/v1/teams/{job.team}", -inf, inf)]
 
 
-def _check_runs_of_job(model: Model, job: JobModel, get: Get) -> Iterator[Finding]:
+def check_stats(model: Model, job: JobModel, get: Get) -> Iterator[Finding]:
+    """Check that a job's statistics count every run that it ever had, including those that retention has deleted."""
     runs = list(job.runs.values())
-    is_counted = all(unix_ms(run["finished_at"]) < model.end_ms - 2 * PROMPT_MS for run in runs)
+    is_counted = all(run["state"] in FINAL and model.end_of(run) < model.end_ms - 2 * PROMPT_MS for run in runs)
     if is_counted and (shown := get(f"/v1/jobs/{job.job_id}")):
         states = (run["state"] for run in runs if run["kind"] != "node")
         yield from _compare(f"/v1/jobs/{job.job_id} (stats)", Counter(shown["stats"]["runs"]).elements(), states)
+
+
+def _check_runs_of_job(model: Model, job: JobModel, get: Get) -> Iterator[Finding]:
+    runs = list(job.runs.values())
     for parent in [run for run in runs if "nodes" in run][:1]:
         path = f"/v1/runs/{parent['run_id']}/nodes"
         node_runs = (run["run_id"] for run in runs if run.get("parent_run_id") == parent["run_id"])

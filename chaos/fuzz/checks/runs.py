@@ -15,6 +15,7 @@ from chaos.fuzz.model import FINAL, PROMPT_MS, Finding, JobModel, Model, Revisio
 from chaos.fuzz.scenario import Json, second
 from chaos.fuzz.target import Call
 from chaos.history.periods import during
+from chaos.model import backoff
 from chaos.model import job as policies
 from chaos.model.overdue import may_have_given_way
 from chaos.model.overlap import may_be_queued
@@ -137,8 +138,6 @@ class _Runs:
         for call in calls:
             if not any(self._is_current(revision, call) for revision in self.job.revisions):
                 yield Finding("old-definition", f"was called at {second(call.at_ms)} under a replaced definition")
-        if run["kind"] == "node" and any(call.node != run["node"] for call in calls):
-            yield Finding("wrong-node", f"belongs to {run['node']}, but ran on {[call.node for call in calls]}")
         cancelled_ms = min(self.model.cancelled_ms.get(one["run_id"], inf) for one in (run, self.job.parent_of(run)))
         if calls and calls[-1].at_ms > cancelled_ms:
             yield Finding("cancel", f"started at {second(calls[-1].at_ms)}, after an effective cancellation")
@@ -243,10 +242,8 @@ class _Runs:
         """Return the longest delay that may follow the run's failed attempts, or 0 if none failed."""
         failures = sum(outcome != "succeeded" for outcome in self._outcomes(run))
         delays_s = [call.retry_after_s for call in self.calls[run["run_id"]][-1:]]
-        for one in self._origins(run):
-            if count := run["attempt"] if self.may_fail_unsent(run) else failures:
-                backoff_s = min(one["backoff_base_s"] * one["backoff_multiplier"] ** (count - 1), one["backoff_max_s"])
-                delays_s.append(backoff_s * (1 + one["backoff_jitter"]))
+        if count := run["attempt"] if self.may_fail_unsent(run) else failures:
+            delays_s += [backoff.delay(one.backoff, count).latest_s for one in self._origins(run)]
         return max(delays_s, default=0.0)
 
     def _may_be_unfinished(self, run: Json) -> bool:

@@ -15,6 +15,7 @@ from chaos.fuzz.target import Call
 from chaos.history.allowances import JITTER_S, ROUNDING_S
 from chaos.history.lifetimes import Lifetime
 from chaos.history.periods import ALWAYS, NEVER, Periods, at_least, during, union
+from chaos.model import backoff
 from chaos.model import job as policies
 from chaos.model.overdue import place
 from chaos.model.waiting import idle
@@ -70,6 +71,8 @@ def check_timing(model: Model, judged: policies.Model) -> Iterator[Finding]:
     for run in runs:
         for check, detail in (*_check_deadline(run), *_check_retries(model, run), *_check_timeouts(model, run)):
             yield Finding(check, f"{run} {detail}")
+    for run in _redriven_runs(model, judged):
+        yield from (Finding(check, f"{run} {detail}") for check, detail in _check_retries(model, run))
     yield from _check_order(runs)
     for job in model.jobs.values():
         yield from _check_starts(model, job, judged.jobs[job.job_id])
@@ -91,6 +94,19 @@ def _undisturbed_runs(model: Model, judged: policies.Model) -> Iterator[_Run]:
                 end_ms = unix_ms(record["finished_at"]) if record["finished_at"] else inf
                 if not model.has_fault(run.due_ms - AHEAD_MS, end_ms):
                     yield run
+
+
+def _redriven_runs(model: Model, judged: policies.Model) -> Iterator[_Run]:
+    """Yield each run with its calls since a redrive, unless a fault or another request disturbed it."""
+    touched = " ".join(path for _, path, _ in model.writes if not path.endswith((":heartbeat", ":redrive")))
+    for job in model.jobs.values():
+        for life in () if model.may_fail_unsent(job) or job.quarantines else judged.jobs[job.job_id].runs:
+            if not life.is_redrive or life.parent_id in touched or life.run.run_id not in job.runs:
+                continue
+            tokens = {attempt.claim.token for attempt in life.attempts}
+            calls = [one for one in model.calls_by_run(job)[life.run.run_id] if one.assignment.fence_token in tokens]
+            if calls and not model.has_fault(judged.history.wall_ms(life.created_s), calls[-1].at_ms):
+                yield _Run(job, job.runs[life.run.run_id], calls, judged.jobs[job.job_id], life)
 
 
 def _check_deadline(run: _Run) -> Iterator[Finding]:
@@ -163,30 +179,27 @@ def _during(first_ms: float, last_ms: float) -> Periods:
 
 
 def _check_retries(model: Model, run: _Run) -> Iterator[Finding]:
-    job = run.under("backoff_base_s", "backoff_multiplier", "backoff_max_s", "backoff_jitter", "run_on")
+    """Check that a retry waits for its lock, and otherwise for no longer than its backoff."""
+    job = run.under(*backoff.Backoff._fields, "run_on")
     refusals = model.refusals(run.job)
-    for failures, (before, call) in enumerate(pairwise(run.calls)):
+    for failures, (before, call) in enumerate(pairwise(run.calls), start=1):
         if job is None or before.outcome not in ("failed", "timed_out"):
             continue
-        backoff_s = min(job["backoff_base_s"] * job["backoff_multiplier"] ** failures, job["backoff_max_s"])
-        first_ms, last_ms = (
-            before.at_ms + before.duration_ms + 1000 * max(delay_s, before.retry_after_s)
-            for delay_s in (backoff_s, backoff_s * (1 + job["backoff_jitter"]))
-        )
+        may_end_wait = before in refusals or run.under("target") is None
+        if may_end_wait and run.is_changed(before.at_ms, call.at_ms):
+            continue  # An edit, such as a new target, can end the wait.
+        delay = backoff.delay(job.backoff, failures, before.retry_after_s)
+        first_ms, last_ms = (before.at_ms + before.duration_ms + 1000 * delay_s for delay_s in delay)
         if before.is_unconfirmed and _is_locked(run.job):
             lease_s, timeout_s = (min(run.job.ever(name)) for name in ("lease_s", "timeout_s"))
-            first_ms = max(first_ms, before.at_ms + max(before.duration_ms + 1000 * lease_s, 1000 * timeout_s))
-        if run.under("target") is None and run.is_changed(before.at_ms, call.at_ms):
-            continue  # A new target ends the backoff.
+            free_ms = before.at_ms + max(before.duration_ms + 1000 * lease_s, 1000 * timeout_s)
+            first_ms = max(first_ms, free_ms)
+            if call.at_ms < free_ms - ROUNDING_MS:
+                yield Finding("lock", f"was retried at {second(call.at_ms)}, but locked until {second(free_ms)}")
         if before in refusals:
-            if run.is_changed(before.at_ms, call.at_ms):
-                continue  # An edit, such as a new target, can end the wait.
             last_ms += model.return_ms(first_ms, call.at_ms)
-        is_late = call.at_ms > last_ms + PROMPT_MS and not model.may_wait(run.job, job, before.at_ms, call.at_ms)
-        if is_late or call.at_ms < first_ms - ROUNDING_MS:
-            yield Finding(
-                "backoff", f"was retried at {second(call.at_ms)}, not {second(first_ms)} to {second(last_ms)}"
-            )
+        if call.at_ms > last_ms + PROMPT_MS and not model.may_wait(run.job, job, before.at_ms, call.at_ms):
+            yield Finding("late-retry", f"was retried at {second(call.at_ms)}, not by {second(last_ms)}")
 
 
 def _is_locked(job: JobModel) -> bool:

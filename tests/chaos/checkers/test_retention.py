@@ -6,9 +6,10 @@ from typing import Any
 import pytest
 
 from chaos.checkers.operations import no_unrequested_dismissals
-from chaos.checkers.retention import expired_runs_are_pruned, no_early_pruning, pruned_runs_stay_deleted
+from chaos.checkers.retention import pruned_runs_stay_deleted
 from chaos.checkers.verdict import Checker
-from chaos.history.events import History, Pruned
+from chaos.history.events import History, Pruned, TeamRetentionSet
+from chaos.model.retention import expired_runs_are_pruned, no_early_pruning, only_expired_runs_are_hidden
 from statemachine.model.records import Run, RunKind, RunState
 from tests.support.chaos.cases import InvalidCase, ValidCase, assert_violation, params
 from tests.support.chaos.edges import Edge
@@ -45,7 +46,36 @@ def scanned(*runs: Run, **rest: Any) -> History:
 FOUR = tuple(ended(due_s) for due_s in (2, 4, 6, 8))
 PRUNED = retained(*FOUR, removed=(pruned(2, 90.0),), limits=KEEP_TWO)
 
+
+def with_team(history: History, *changes: tuple[float, int | None]) -> History:
+    """Add the team's `keep_runs` from each time on."""
+    team = job().team
+    events = [TeamRetentionSet(index=1, at_s=at_s, team=team, keep_runs=runs) for at_s, runs in changes]
+    return replace(history, truth=[*events, *history.truth])
+
+
+def hidden(due_s: int) -> History:
+    return retained(*FOUR, limits=KEEP_TWO, unlisted_s={f"{due_s}-{JOB}": 90.0})
+
+
+PRUNED_BY_TEAM = retained(*FOUR, removed=(pruned(6, 90.0),))
+NODE_RUNS = tuple(ended(8, run_id=f"8-{JOB}-n_{node}", kind=RunKind.NODE) for node in ("n1", "n2"))
+
 INVALID: list[InvalidCase] = [
+    (
+        "the team's limit overrides the job's",
+        no_early_pruning,
+        with_team(retained(*FOUR, removed=(pruned(6, 90.0),), limits=KEEP_TWO), (0, 1)),
+        "and 1 runs",
+    ),
+    ("the team's limit was removed", no_early_pruning, with_team(PRUNED_BY_TEAM, (0, 1), (50, None)), "and 1 runs"),
+    ("the team's limit is ignored", expired_runs_are_pruned, with_team(scanned(*FOUR), (0, 2)), "run 2-job1"),
+    (
+        "node runs count",
+        no_early_pruning,
+        retained(*FOUR, *NODE_RUNS, removed=(pruned(6, 90.0),), limits=KEEP_TWO),
+        "and 1 runs",
+    ),
     ("pruned without a limit", no_early_pruning, retained(*FOUR, removed=(pruned(2, 90.0),)), "and 3 runs"),
     (
         "pruned within keep_runs",
@@ -111,6 +141,8 @@ INVALID: list[InvalidCase] = [
     ),
 ]
 VALID: list[ValidCase] = [
+    ("pruned beyond the team's limit", no_early_pruning, with_team(PRUNED_BY_TEAM, (0, 1))),
+    ("the team's limit came after the last scan", expired_runs_are_pruned, with_team(scanned(*FOUR), (390, 2))),
     ("pruned beyond keep_runs", no_early_pruning, retained(*FOUR, removed=(pruned(4, 90.0),), limits=KEEP_TWO)),
     (
         "pruned beyond keep_days",
@@ -148,6 +180,11 @@ def test_invalid_history_is_caught(checker: Checker, history: History, expected:
 @pytest.mark.parametrize(("checker", "history"), params(VALID))
 def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
+
+
+def test_the_api_may_hide_only_an_expired_run() -> None:
+    assert list(only_expired_runs_are_hidden(hidden(4))) == []
+    assert_violation(only_expired_runs_are_hidden, hidden(6), "and 1 runs")
 
 
 def test_backfill_run_is_newer_than_the_scheduled_run_of_its_tick() -> None:

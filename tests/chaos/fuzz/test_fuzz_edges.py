@@ -106,10 +106,17 @@ def short_lease(by_s: float) -> Model:
     return model
 
 
-def retried(early_ms: float) -> Model:
-    model, _, _, call = recorded(backoff_base_s=1)
-    model.calls.append(replace(call, at_ms=at(7) - int(early_ms)))
+def retried(late_s: float) -> Model:
+    model, _, _, call = recorded(backoff_base_s=1, backoff_jitter=0)
+    model.calls.append(replace(call, at_ms=at(7 + late_s)))
     call.outcome = OutcomeKind.FAILED
+    return model
+
+
+def retried_in_its_lock(early_s: float) -> Model:
+    model, _, _, call = recorded(overlap_policy="skip", max_concurrent=1, lease_s=10, timeout_s=1)
+    model.calls.append(replace(call, at_ms=at(16 - early_s)))
+    call.outcome = OutcomeKind.TIMED_OUT
     return model
 
 
@@ -129,7 +136,8 @@ def throttled(refused_before_s: float, idle_s: float = 0) -> Model:
 EDGES = [
     Edge("start after a refusal", "", only("late-start"), throttled, 16),
     Edge("start at an idle target", "", only("late-start"), lambda s: throttled(5, s), 1.5),
-    Edge("early retry", "ROUNDING_S", only("backoff"), retried, 5, step=1),
+    Edge("late retry", "", only("late-retry"), retried, 1.5),
+    Edge("retry within a lock", "", only("lock"), retried_in_its_lock, 0.005, step=0.001),
     Edge("lost result", "", only("extra-attempt"), repeated, 1.5),
     Edge("run timeout", "", only("unjustified-dead"), timed_out, 1.5),
     Edge("retry after the run timeout", "", only("unjustified-dead"), lambda s: timed_out(s, OutcomeKind.FAILED), 6.5),
