@@ -164,6 +164,8 @@ def _requests(draw: Draw) -> Iterator[Step]:
         )
     lines = [_job("keyed", idempotency_key="line").body, _job("unkeyed").body]
     yield Step(START_S + 1, "POST", "/v1/jobs:batch", lines)
+    yield Step(END_S, "POST", "/v1/jobs:preview", _job("previewed", schedule="0 2 * * *").body)
+    yield Step(END_S, "GET", "/v1/times:parse?text=2030-01-31")
 
 
 def _workers(draw: Draw) -> Iterator[Step]:

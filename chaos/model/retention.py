@@ -71,9 +71,10 @@ class Retention:
     def _limits_at(self, job_id: str, at_s: float) -> Limits:
         """Rule: "The job's settings apply first, then its team's", each setting by itself."""
         stored = self.jobs[job_id]
-        own = [one.definition for one in self._job_changes[job_id] if one.at_s <= at_s][-1:] or [stored]
+        definitions = [one.definition for one in self._job_changes[job_id] if one.at_s <= at_s]
+        own = definitions[-1] if definitions else stored
         team = [one for one in self._team_changes[stored.team] if one.at_s <= at_s][-1:]
-        settings = [(one.keep_days, one.keep_runs) for one in own] + [(one.keep_days, one.keep_runs) for one in team]
+        settings = [(own.keep_days, own.keep_runs), *((one.keep_days, one.keep_runs) for one in team)]
         days = next((days for days, _ in settings if days is not None), KEEP_DAYS_DEFAULT)
         return Limits(days * DAY_MS, next((runs for _, runs in settings if runs is not None), inf))
 
