@@ -17,6 +17,7 @@ from node.base.ulid import is_ulid
 from node.interface.errors import FieldError, Invalid, NotFound
 from node.interface.jobs import JobName, JobRef
 from node.interface.timeouts import timeout_of
+from node.service.scheduler import Scheduler
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.limits import NAME_LENGTH_MAX, TEAM_LENGTH_MAX
 from statemachine.model.records import Job
@@ -61,6 +62,13 @@ def job_names(team: str | None, names: list[str]) -> list[JobName]:
         raise Invalid(errors=[FieldError(path=path, message=error) for path, error in errors.items() if error])
     team = _allowed_team(team)
     return [JobName(team, name) for name in dict.fromkeys(names)]
+
+
+async def name_of(api: Scheduler, job_id: str) -> JobName:
+    """Return the team and name of a job. Raise NotFound if the caller may not see it."""
+    job = (await api.jobs.get(job_id))[0].job
+    scopes.check_owner(job.team, "job", job_id)
+    return JobName(job.team, job.name)
 
 
 def _allowed_team(team: str | None) -> str:

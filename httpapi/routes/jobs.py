@@ -30,7 +30,7 @@ from httpapi.formats.responses import (
 )
 from httpapi.framework import parameters, scopes
 from httpapi.framework.batch import BATCH_BYTES_MAX, Batch, read_lines
-from httpapi.framework.job_requests import check_matches_path, job_names, job_request, patched_request
+from httpapi.framework.job_requests import check_matches_path, job_names, job_request, name_of, patched_request
 from httpapi.framework.parameters import (
     IdempotencyKey,
     IfMatch,
@@ -220,7 +220,7 @@ async def validate(api: Scheduler, request: web.Request, job_id: Annotated[str |
     Responds with the error that creating or replacing the job would get, and changes nothing.
     """
     value = await read_json(request)
-    body = job_request(value, None if job_id is None else await _name_of(api, job_id))
+    body = job_request(value, None if job_id is None else await name_of(api, job_id))
     async with api.dry_runs.open() as dry_run:
         return json_response(render.job_validated(await dry_run.validate_job(body, job_id=job_id)))
 
@@ -498,7 +498,7 @@ async def replace(
         key = merge_idempotency_keys(key, body.idempotency_key)
         body = msgspec.structs.replace(body, idempotency_key=None)
     else:
-        body = job_request(value, await _name_of(api, job_id))
+        body = job_request(value, await name_of(api, job_id))
     put = JobPut(
         job=job_id,
         request=body,
@@ -659,13 +659,6 @@ def _changed(changed: JobChanged, *, is_saved: bool = False) -> web.Response:
     if is_saved:
         body |= render.warnings(changed.view.job, changed)
     return json_response(body, status=201 if changed.created else 200, headers=etag(changed.view.job.version))
-
-
-async def _name_of(api: Scheduler, job_id: str) -> JobName:
-    """Return the team and name of a job. Raise NotFound if the caller may not see it."""
-    job = (await api.jobs.get(job_id))[0].job
-    scopes.check_owner(job.team, "job", job_id)
-    return JobName(job.team, job.name)
 
 
 def _deletion(result: JobDeleted | HoraeError) -> dict[str, Any]:

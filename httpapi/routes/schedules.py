@@ -19,7 +19,7 @@ from httpapi.formats.responses import (
     UpcomingPageResponse,
 )
 from httpapi.framework import parameters, scopes
-from httpapi.framework.job_requests import job_request
+from httpapi.framework.job_requests import job_request, name_of
 from httpapi.framework.parameters import (
     IfMatch,
     Paging,
@@ -154,9 +154,7 @@ async def preview_job(
     Shows the ticks that the job would have, or responds with the error that saving it would get. Nothing is stored.
     The `H` values and the jitter of a new job are only examples, because they follow from its ID.
     """
-    body = job_request(await read_json(request))
-    if job_id is not None:
-        await scopes.check_job(api, job_id)
+    body = job_request(await read_json(request), None if job_id is None else await name_of(api, job_id))
     async with api.dry_runs.open() as dry_run:
         job, result = await dry_run.preview_job(body, job_id=job_id, count=count)
     return json_response(render.preview(result, schedule=job.expressions, tz=job.tz))

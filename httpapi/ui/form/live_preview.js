@@ -28,8 +28,9 @@ export function livePreview({ form, job, signal }) {
       const content = await contentOf(fields, isLatest);
       if (isLatest()) box.replaceChildren(...content.filter(Boolean));
     } catch (problem) {
+      if (!isLatest()) return;
       if (!(problem instanceof Problem)) throw problem;
-      if (isLatest()) box.replaceChildren(...failureOf(problem, fields, invalidText()));
+      box.replaceChildren(...failureOf(problem, fields, invalidText()));
     }
   }
 
