@@ -1,5 +1,6 @@
 """The pages for teams, tokens, secrets, calendars and the audit log."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -105,7 +106,7 @@ def test_token_is_shown_once_and_revoking_your_own_signs_you_out(guarded: Guarde
     screen.fill("Lifetime", "5000d")
     screen.press("Create token", "dialog")
     value = screen.find("textarea[readonly]").get_attribute("value") or ""
-    caller = Guarded(screen, guarded.backend, value).call("GET", "/v1/whoami")
+    caller = replace(guarded, other_token=value).call("GET", "/v1/whoami")
     assert (caller["name"], caller["role"], caller["team"]) == (HOSTILE, "viewer", "billing")
     assert caller["expires_at"] is not None
     screen.driver.set_permissions("clipboard-read", "granted")

@@ -3,6 +3,7 @@
 import json
 import urllib.error
 import urllib.request
+from dataclasses import replace
 
 import pytest
 
@@ -58,7 +59,7 @@ def test_editor_cannot_pass_for_the_administrator(guarded: Guarded) -> None:
     screen = guarded.screen
     job_id = guarded.call("POST", "/v1/jobs", JOB | {"team": "billing"})["job_id"]
     namesake = guarded.backend.create_token("editor", "billing", name="colleague")
-    Guarded(screen, guarded.backend, namesake).call("POST", f"/v1/jobs/{job_id}:pause", {})
+    replace(guarded, other_token=namesake).call("POST", f"/v1/jobs/{job_id}:pause", {})
     assert [row[0] for row in rows(guarded)] == ["token:billing/colleague", "token:*/colleague"]
     screen.press("token:*/colleague", "tbody")
     screen.until("one row is left", "return document.querySelectorAll('tbody tr').length === 1")

@@ -62,7 +62,7 @@ def test_rows_show_health_and_the_last_error_and_refresh(site: Guarded) -> None:
     screen.see("healthy", f"[data-job='{fresh}']")
     screen.find(f"[data-job='{fresh}'] svg.strip[aria-label*='1 succeeded']")
     screen.field("Health").send_keys("Failing")
-    expect_list(screen, "?health=failing", "broken")
+    expect_list(screen, "?finished=any&health=failing", "broken")
 
 
 def test_short_pages_are_continued(site: Guarded, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,6 +15,7 @@ from selenium.webdriver import Chrome
 from horae_sdk import AsyncClient, Unreachable
 from node.launcher.cluster import LocalCluster
 from node.launcher.ports import PortBlock
+from tests.support import manual
 from tests.support.browser.screen import Screen
 from tests.support.certificates import Authority
 from tests.support.cluster import docs_shell
@@ -22,7 +23,7 @@ from tests.support.cluster.conditions import until
 from tests.support.paths import ROOT
 from tests.support.programs import program, running
 
-BLOCKS = dict(reversed(docs_shell.BLOCKS.findall((ROOT / "docs/runbooks/reverse-proxy.md").read_text())))
+BLOCKS = dict(reversed(manual.BLOCKS.findall((ROOT / "docs/runbooks/reverse-proxy.md").read_text())))
 """The first block of each language."""
 
 

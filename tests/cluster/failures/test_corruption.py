@@ -16,6 +16,7 @@ from node.launcher.cluster import LocalCluster
 from raftlog.base.config import MIB
 from statemachine.machine import Machine
 from statemachine.store.tables import open_environment
+from tests.support import manual
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, final_runs_of, http_target, until
 from tests.support.cluster.replicas import digests_at_one_index
@@ -65,7 +66,7 @@ async def wait_logged(cluster: LocalCluster, name: str, text: str) -> None:
 async def test_corruption_runbook(cluster: LocalCluster, api: Api, sink: Sink, tmp_path: Path) -> None:
     """Edit a value on a stopped node. It must wait for a healthy majority, even with --bootstrap and after a crash."""
     page = (ROOT / "docs/runbooks/corruption.md").read_text()
-    list_alarms, clear = (text for language, text in docs_shell.BLOCKS.findall(page) if language == "sh")
+    list_alarms, clear = (text for language, text in manual.BLOCKS.findall(page) if language == "sh")
     job = await create(api, "pay", schedule="@every 1s", target=http_target(f"{sink.url}/{RIGHT.decode()}"))
     await api.call("GET", f"/v1/jobs/{job['job_id']}", node="n3")
     await cluster.kill("n2", "n3")

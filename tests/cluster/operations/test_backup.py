@@ -7,6 +7,7 @@ from typing import Any
 
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
+from tests.support import manual
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, final_runs_of, runs_of, until
 from tests.support.cluster.replicas import digests_at_one_index
@@ -15,7 +16,7 @@ from tests.support.paths import ROOT
 
 YEARLY: dict[str, Any] = {"schedule": "@every 365d", "target": {"type": "noop"}}
 PAGE = (ROOT / "docs/runbooks/backup.md").read_text().replace("horae-backups", BUCKET)
-BLOCKS = [text for _, text in docs_shell.BLOCKS.findall(PAGE)]
+BLOCKS = [text for _, text in manual.BLOCKS.findall(PAGE)]
 
 
 async def test_backup_runbook(tmp_path: Path) -> None:

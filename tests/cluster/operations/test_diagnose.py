@@ -15,6 +15,7 @@ import pytest
 from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
 from node.launcher.ports import PortBlock
+from tests.support import manual
 from tests.support.certificates import GOOD_FOR, Authority
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import until
@@ -26,7 +27,7 @@ WAIT_S = 60.0
 
 
 def shell_blocks(page: str) -> list[str]:
-    return [text for kind, text in docs_shell.BLOCKS.findall((ROOT / page).read_text()) if kind == "sh"]
+    return [text for kind, text in manual.BLOCKS.findall((ROOT / page).read_text()) if kind == "sh"]
 
 
 def tls_flags(authority: Authority, name: str) -> list[str]:

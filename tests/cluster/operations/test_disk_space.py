@@ -7,6 +7,7 @@ import pytest
 
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
+from tests.support import manual
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, until
 from tests.support.paths import ROOT
@@ -19,7 +20,7 @@ async def test_disk_space_runbook(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path, size=1) as cluster, Api(cluster.urls) as api:
         page = (ROOT / "docs/runbooks/disk-space.md").read_text()
         page = page.replace("/var/lib/horae/data", str(cluster.places["n1"].data_dir))
-        check, defrag = (text for _, text in docs_shell.BLOCKS.findall(page))
+        check, defrag = (text for _, text in manual.BLOCKS.findall(page))
         jobs = {(await create(api, f"job-{number}", **LARGE))["job_id"] for number in range(100)}
         assert "MiB of data" in await docs_shell.run(check, tmp_path, cluster.urls["n1"])
         before = await api.call("GET", "/v1/cluster")

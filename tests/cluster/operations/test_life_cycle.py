@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 import pytest
 from cryptography import x509
 
-from tests.support.cluster import docs_shell
+from tests.support import manual
 from tests.support.cluster.conditions import http_target
 from tests.support.cluster.machines import FIRST, NETWORK, THREE, Site, block, eventually, site
 from tests.support.cluster.previous_release import check_out_previous_release
@@ -161,7 +161,7 @@ async def test_cluster_from_the_previous_release_changes_over_with_the_changelog
     founded = await site.ready(*THREE)
     assert "no tls_ca_key" in await site.refused(f"horae cluster invite --dir {FIRST}")
 
-    blocks = docs_shell.BLOCKS.findall((ROOT / "CHANGELOG.md").read_text())
+    blocks = manual.BLOCKS.findall((ROOT / "CHANGELOG.md").read_text())
     step = next(text for _, text in blocks if "tls_ca_key" in text).replace("names=\n", "names=horae.test\n")
     remote = 'ssh() { bash -c "$2"; }; systemctl() { :; }; export -f systemctl\n'
     for machine in THREE:

@@ -7,6 +7,7 @@ import pytest
 
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
+from tests.support import manual
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, http_target, runs_of, sleep_until, until
 from tests.support.cluster.sink import Sink
@@ -16,7 +17,7 @@ from tests.support.paths import ROOT
 @pytest.mark.long(repeat=True)
 async def test_pause_runbook(cluster: LocalCluster, api: Api, sink: Sink, tmp_path: Path) -> None:
     page = (ROOT / "docs/runbooks/pause.md").read_text()
-    pause, preview, resume, skip_missed = (text for _, text in docs_shell.BLOCKS.findall(page))
+    pause, preview, resume, skip_missed = (text for _, text in manual.BLOCKS.findall(page))
     url = cluster.urls["n1"]
     job = await create(api, "beat", schedule="@every 1s", target=http_target(sink.url))
     await sink.wait_count(1, 30)

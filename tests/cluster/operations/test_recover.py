@@ -12,6 +12,7 @@ import aiohttp
 
 from bench.harness.api import Api
 from node.launcher.cluster import LocalCluster
+from tests.support import manual
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, http_target, leader_of, until
 from tests.support.cluster.replicas import digests_at_one_index
@@ -29,7 +30,7 @@ async def test_recover_runbook(cluster: LocalCluster, api: Api, sink: Sink, tmp_
     page = page.replace("/var/lib/horae/data", str(cluster.places[survivor].data_dir))
     for number, name in enumerate(lost, 2):
         page = page.replace(f"n{number} --raft 10.0.0.{number}:7101", f"{name} --raft {cluster.places[name].raft}")
-    dry_run, recover, accept, add, resume = (text for _, text in docs_shell.BLOCKS.findall(page))
+    dry_run, recover, accept, add, resume = (text for _, text in manual.BLOCKS.findall(page))
     url = cluster.urls[survivor]
     old_id = (await api.call("GET", "/v1/cluster"))["cluster_id"]
     ticking = {"schedule": "@every 1s", "target": http_target(sink.url), "misfire_policy": "catch_up"}

@@ -11,12 +11,13 @@ import pytest
 from bench.harness.api import Api, Json
 from horae_sdk import AsyncClient
 from node.launcher.cluster import LocalCluster
+from tests.support import manual
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import create, final_runs_of, runs_of, sleep_until, until
 from tests.support.paths import ROOT
 
 CREATE, RESTART, QUORUM, DRAIN, UNDO = (
-    text for _, text in docs_shell.BLOCKS.findall((ROOT / "docs/runbooks/restart.md").read_text())
+    text for _, text in manual.BLOCKS.findall((ROOT / "docs/runbooks/restart.md").read_text())
 )
 SCRIPT = """#!/bin/sh
 cd "$(dirname "$0")"

@@ -16,6 +16,7 @@ from node.launcher.cluster import LocalCluster
 from raftlog.process import EXIT_UNSUPPORTED_VERSION
 from scripts.next_build import DEFAULT_PAUSE_REASON
 from statemachine.model.cluster_version import VERSION_MAX, VERSION_MIN
+from tests.support import manual
 from tests.support.cluster import docs_shell
 from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import create, runs_of
@@ -50,7 +51,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
 @pytest.mark.long
 async def test_upgrade_runbook(cluster: LocalCluster, api: Api, tmp_path: Path) -> None:
     page = (ROOT / "docs/runbooks/upgrade.md").read_text()
-    blocks = [text for kind, text in docs_shell.BLOCKS.findall(page) if kind == "sh"]
+    blocks = [text for kind, text in manual.BLOCKS.findall(page) if kind == "sh"]
     prepare, wait_ready, confirm_hold, confirm = blocks
     build = make_next_build(tmp_path / "next")
     beat = await create(api, "beat", schedule="@every 1s", target={"type": "noop"}, misfire_grace_s=600)

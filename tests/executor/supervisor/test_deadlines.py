@@ -44,7 +44,7 @@ async def test_signal_times(
     monkeypatch.setattr("executor.supervisor.attempt.boot_time_s", lambda: now_s)
     monkeypatch.setattr("executor.supervisor.attempt.CHECK_S", 0.002)
     driver = CommandDriver(replace(owner(tmp_path), supervisor=tmp_path.name))
-    attempt = Attempt(Start(shell(LINE, **{"timeout_s": 3600} | fields), "team"), driver, lambda: 0.0)
+    attempt = Attempt(Start(shell(LINE, **{"timeout_s": 3600} | fields), "team"), driver, lambda: 0.0, OutputLimits())
     now_s = term_s - 0.01
     await until("the command is up", lambda: attempt._output.read(0)[1])
     await asyncio.wait([attempt.task], timeout=0.02)

@@ -320,7 +320,7 @@ async def test_the_same_requests_reach_the_resources_for_their_own_team(
         status, text = await send(api, own, red, route, query, body)
         if expected == 404:
             assert status in (200, 201, 204, 409), (route, query, text)
-        elif expected == 200 and route.startswith("GET /v1") and not route.startswith("GET /v1/c"):
+        elif expected == 200 and route.startswith("GET /v1") and not route.startswith(("GET /v1/c", "GET /v1/times")):
             assert RED in text, (route, query, text)
 
 

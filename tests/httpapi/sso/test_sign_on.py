@@ -104,7 +104,7 @@ async def test_groups_become_roles_and_the_audit_log_names_the_person(
     for team, status in (("billing", 201), ("search", 403), ("other", 403)):
         assert (await api.post("/v1/jobs", json=JOB | {"team": team}, headers=own_page(api))).status == status
     entries = [(one.verb, one.caller, one.caller_id) for one in (await backend.service.audit.list()).items]
-    verbs = ("put_job", "create_token", "create_token")
+    verbs = ("create_job", "sign_in", "sign_in")
     assert entries == [(verb, "sso:alice@example.com", alice["caller_id"]) for verb in verbs]
 
 

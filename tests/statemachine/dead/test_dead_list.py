@@ -64,7 +64,7 @@ def test_audit_entry_names_what_was_dismissed(cluster: Cluster) -> None:
         cluster.apply(c.Audited, caller_id="T1", caller="ci", address="", command=encode_command(command))
     entries = map(decode_audit_entry, cluster.driver.table("audit").values())
     assert [(entry.verb, entry.about, entry.name, entry.team) for entry in entries] == [
-        ("dismiss_run", run.run_id, None, "t"),
+        ("dismiss_run", run.run_id, "job A", "t"),
         ("dismiss_runs", "A", "job A: HTTP 503", "t"),
         ("dismiss_runs", "t", None, "t"),
     ]

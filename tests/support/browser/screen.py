@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from selenium.common.exceptions import TimeoutException
-from selenium.webdriver import Chrome
+from selenium.webdriver import ActionChains, Chrome
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.wait import WebDriverWait
@@ -88,6 +88,15 @@ class Screen:
             "if (found) { found.scrollIntoView({block: 'center'}); found.click(); } return Boolean(found)"
         )
         self.until(f"{label!r} can be pressed", script, within, label)
+
+    def double_click(self, label: str, within: str = "main") -> None:
+        """Double-click the button with this label with the mouse, so that the second click hits whatever is there."""
+        script = (
+            "return [...document.querySelectorAll(arguments[0])]"
+            ".find(e => e.checkVisibility() && (e.ariaLabel ?? e.innerText).trim() === arguments[1])"
+        )
+        button = self.until(f"{label!r} can be pressed", script, f"{within} button", label)
+        ActionChains(self.driver).double_click(button).perform()
 
     def click(self, selector: str) -> None:
         """Click the first match. One script finds and clicks it, so a redraw cannot make the element stale."""

@@ -17,6 +17,7 @@ import pytest
 
 from horae_sdk import AsyncClient
 from node.launcher.process import HORAE, NodePlace, NodeProcess
+from tests.support import manual
 from tests.support.cluster import docs_shell
 from tests.support.cluster.conditions import until
 from tests.support.paths import ROOT
@@ -30,7 +31,7 @@ REMOTE_PATH = re.compile(r"root@10\.0\.([0-9]\.(?:[0-9]|\$n)):/etc/horae")
 
 def block(page: str, containing: str) -> str:
     """Return the first code block of a runbook that contains the text."""
-    blocks = docs_shell.BLOCKS.findall((ROOT / "docs/runbooks" / page).read_text())
+    blocks = manual.BLOCKS.findall((ROOT / "docs/runbooks" / page).read_text())
     return str(next(text for _, text in blocks if containing in text))
 
 
