@@ -1,4 +1,4 @@
-"""Which nodes may get a run. See "Placement" in docs/concepts/fairness.md, and docs/how-to/all-nodes.md."""
+"""The nodes that may get a run. See "Placement" in docs/concepts/fairness.md, and docs/how-to/all-nodes.md."""
 
 from collections.abc import Iterator
 

@@ -687,7 +687,7 @@ class AuditResponse(ResponseBody, frozen=True, kw_only=True):
     actor: Annotated[
         str,
         doc(
-            "Who made the request: `token:TEAM/NAME` (`*` for all teams, `?` if unknown), `sso:NAME`, `jwt:NAME`, "
+            "The caller: `token:TEAM/NAME` (`*` for all teams, `?` if unknown), `sso:NAME`, `jwt:NAME`, "
             "`anonymous` or `cluster-key`."
         ),
     ]

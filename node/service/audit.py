@@ -29,7 +29,7 @@ CONFLICTS = (Conflict, PreconditionFailed)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Subject:
-    """What a refused request was about: a job, a run, or anything else by its name."""
+    """The subject of a refused request: a job, a run, or anything else by its name."""
 
     job: JobRef | None = None
     run_id: str | None = None

@@ -176,8 +176,8 @@ class AuditResponse(TypedDict):
     caller_name: str
     """The token's name at the time. It is not unique, so show `actor` instead."""
     actor: str
-    """Who made the request: `token:TEAM/NAME` (`*` for all teams, `?` if unknown), `sso:NAME`, `jwt:NAME`,
-    `anonymous` or `cluster-key`."""
+    """The caller: `token:TEAM/NAME` (`*` for all teams, `?` if unknown), `sso:NAME`, `jwt:NAME`, `anonymous` or
+    `cluster-key`."""
     address: str
     """Address of the client, or of the node that forwarded the request."""
     action: str

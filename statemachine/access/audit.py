@@ -44,7 +44,7 @@ class _Subject(NamedTuple):
 
 
 class _Action(NamedTuple):
-    """What a command did to its subject. `code` is the outcome that the caller gets."""
+    """A command's effect on its subject. `code` is the outcome that the caller gets."""
 
     verb: str
     about: str

@@ -1,4 +1,4 @@
-"""What the audit log calls a command, and which of its replies are the outcome of a request.
+"""A command's name in the audit log, and those of its replies that are the outcome of a request.
 
 The log records what the caller asked for and got. One command can serve several actions, and a node proposes some
 commands again without telling the caller.

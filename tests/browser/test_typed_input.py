@@ -1,4 +1,4 @@
-"""What is typed is what is stored: JSON, times and teams. A form keeps its input, and previews all of it."""
+"""Typed JSON, times and teams are stored unchanged or refused. A form keeps its input, and previews all of it."""
 
 from collections.abc import Iterator
 

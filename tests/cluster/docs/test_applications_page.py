@@ -26,7 +26,7 @@ from app import remind
 delivery_time = datetime(2099, 1, 1, tzinfo=UTC)
 order = SimpleNamespace(id=7, email="ada@example.com", due=date(2099, 1, 2), delivery_time=delivery_time)
 """
-"""What the page's calls assume."""
+"""The setup that the page's calls assume."""
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""What the promised release's page on jobs as files says, done with its manifests on real nodes."""
+"""The steps of the promised release's page on jobs as files, done with its manifests on real nodes."""
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
