@@ -219,7 +219,7 @@ class JobResponse(JobSpec, frozen=True, kw_only=True):
     paused_until: Annotated[Instant | None, doc("Time at which the pause ends by itself, or null.")]
     pause_reason: Annotated[str | None, doc("Reason given for the pause.")]
     paused_by: Annotated[
-        str | None, doc("Who paused the job, as in the audit log. Null if `pause_on_failure` did, or if it is unknown.")
+        str | None, doc("The caller that paused the job, as in the audit log. Null if unknown or `pause_on_failure`.")
     ]
     quarantined_at: Annotated[Instant | None, doc("Time of the quarantine, or null if the job is not quarantined.")]
     quarantine_reason: Annotated[

@@ -48,7 +48,8 @@ class DeadRuns(BaseService):
         index, after, limit = await self._reads.start_page(listing, page)
         before = None if after is None else _key_in_cursor(after)
         async with self._reads.scan_at(index) as (view, read):
-            where, as_of = _with_team(view, where), view.dead_list.status().stamp
+            where = _with_team(view, where)
+            as_of = view.dead_list.status().stamp
             if by == "cause":
                 merged = await self._summaries.of(view, where)
                 groups = [group for group in merged if before is None or group.latest.position < before]

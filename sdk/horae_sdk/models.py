@@ -1673,7 +1673,7 @@ class JobResponse(TypedDict):
     pause_reason: str | None
     """Reason given for the pause."""
     paused_by: str | None
-    """Who paused the job, as in the audit log. Null if `pause_on_failure` did, or if it is unknown."""
+    """The caller that paused the job, as in the audit log. Null if unknown or `pause_on_failure`."""
     quarantined_at: str | None
     """Time of the quarantine, or null if the job is not quarantined."""
     quarantine_reason: str | None
@@ -1839,7 +1839,7 @@ class JobChangedResponse(TypedDict):
     pause_reason: str | None
     """Reason given for the pause."""
     paused_by: str | None
-    """Who paused the job, as in the audit log. Null if `pause_on_failure` did, or if it is unknown."""
+    """The caller that paused the job, as in the audit log. Null if unknown or `pause_on_failure`."""
     quarantined_at: str | None
     """Time of the quarantine, or null if the job is not quarantined."""
     quarantine_reason: str | None

@@ -81,7 +81,8 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
         creates = [_create_action(ctx, put, one) for put, one in pairs if not is_call(put.job)]
         _record(ctx, command, [action for action in creates if action])
     elif verbs and (code := outcome_of(ctx, inner, reply)):
-        about, versions = _created_id(reply) or before.about, (before.version, _subject(ctx, inner).version)
+        about = _created_id(reply) or before.about
+        versions = before.version, _subject(ctx, inner).version
         _record(ctx, command, [_Action(verb, about, before.name, before.team, *versions, code) for verb in verbs])
     return reply
 

@@ -53,7 +53,8 @@ def actions_of(ctx: ApplyContext, command: c.Command, caller_id: str) -> tuple[s
 
 
 def _group_actions(ctx: ApplyContext, command: c.PutGroup) -> tuple[str, ...]:
-    stored, spec = ctx.groups.get(group_key(command.team, command.name)), command.spec
+    stored = ctx.groups.get(group_key(command.team, command.name))
+    spec = command.spec
     if stored is None or stored.paused == spec.paused:
         return ("put_group",)
     action = "pause_group" if spec.paused else "resume_group"

@@ -187,7 +187,8 @@ class DeadList(TableReader):
         return self._group(key, self._transaction.get(key, db=self._tables.dead_groups))
 
     def _group(self, row_key: bytes, value: bytes) -> DeadGroup:
-        key, (runs, stamp) = GroupKey.decode(row_key), GROUP_ROW.unpack(value)
+        key = GroupKey.decode(row_key)
+        runs, stamp = GROUP_ROW.unpack(value)
         last = decode_slice(self._transaction.get(key.slice_key(stamp), db=self._tables.dead_slices))
         first = last if last.count == runs else next(self.slices(key))
         return DeadGroup(*key, runs, first.first, last.last, last.run_id, last.error)

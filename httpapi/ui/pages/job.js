@@ -228,7 +228,7 @@ function nextRunsCard(job, before, signal) {
     if (job.state === "quarantined") return empty("The job is quarantined.", "It triggered an internal error and does not run until an admin releases it.");
     if (job.state === "paused") return empty("The job is paused.", job.paused_until ? element("span", {}, "It resumes by itself at ", timeElement(job.paused_until), ".") : "Resume it to see its next runs.");
     if (job.max_runs !== null && job.next_run_at === null) return empty("No more runs are scheduled.", `The job is limited to ${count(job.max_runs, "run")} (max_runs).`);
-    return previewOf(await preview({ job_id: job.job_id, n: Math.min(NEXT_RUNS, job.max_runs ?? NEXT_RUNS) }, signal));
+    return previewOf(await preview({ job_id: job.job_id, n: NEXT_RUNS }, signal));
   };
   return element("section", { class: "card", "aria-label": "Next runs" }, element("h2", {}, "Next runs"), place("next runs", load, signal, before?.querySelector(".place")));
 }

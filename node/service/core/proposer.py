@@ -170,7 +170,8 @@ class Proposer:
 
         The action does not start without the first. The second is missing if the node or the request ends early.
         """
-        note, outcome = partial(self.note, verb, about, name=name, team=team), Outcome()
+        note = partial(self.note, verb, about, name=name, team=team)
+        outcome = Outcome()
         await note(code=STARTED)
         try:
             yield outcome

@@ -47,7 +47,8 @@ class TaskControls(BaseService):
 
         def is_selected(job: Job) -> bool:
             is_of_task = task_key_for(job) == key  # The prefix ignores case.
-            return is_of_task and job.updated_ms <= as_of_ms and (scope.future or _is_due(job, as_of_ms))
+            is_in_time = scope.future or _is_due(job, as_of_ms)
+            return is_of_task and is_in_time and job.updated_ms <= as_of_ms
 
         async with self._reads.scan_at(0) as (view, _):
             calls = (one.job for one in page.items if is_selected(one.job))

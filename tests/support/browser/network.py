@@ -1,4 +1,4 @@
-"""What can happen to a write between the browser and an in-process node."""
+"""Delays and lost responses between the browser and an in-process node."""
 
 import asyncio
 import threading
