@@ -6,13 +6,13 @@ its descendants have exited (reaper.py).
 
 import asyncio
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.owner import Owner
 from executor.base.pacing import CURRENT_TEAM
 from executor.base.sandbox import OUTPUT_BYTES_MAX, sandbox_hint
+from executor.base.thread_pool import ThreadPool
 from executor.process.allow_list import Allowed
 from executor.process.child_process import Child, Spawned, spawn
 from executor.process.driver import Origin, Progress, signal_name
@@ -36,8 +36,8 @@ class CommandDriver:
         self._users = users
         self._own_user = User.own()
         self._server = ForkServer()
-        self._threads = ThreadPoolExecutor(SPAWNING_MAX, thread_name_prefix="spawn")
-        self._sweeper = ThreadPoolExecutor(1, thread_name_prefix="sweep")
+        self._threads = ThreadPool(SPAWNING_MAX, "spawn")
+        self._sweeper = ThreadPool(1, "sweep")
         self._stopped: set[Origin] = set()
         """Stopped attempts whose reaper has failed, and whose processes have not been searched for yet."""
 
@@ -85,8 +85,6 @@ class CommandDriver:
         return await asyncio.get_running_loop().run_in_executor(self._threads, kill_marked, self._own(matches))
 
     async def close(self) -> None:
-        self._threads.shutdown(wait=False)
-        self._sweeper.shutdown(wait=False)
         self._server.close()
 
     def _sandbox_hint(self, assignment: Assignment, output: str) -> str:

@@ -1,6 +1,5 @@
 """The settings and start-up steps for running attempts, which `horae serve` and `horae worker` share."""
 
-import asyncio
 import contextlib
 import gc
 import logging
@@ -35,7 +34,6 @@ from node.base.config import (
     split_address,
 )
 from node.telemetry.log_format import set_up_logging
-from statemachine.store.errors import CorruptState
 
 if TYPE_CHECKING:
     from node.runner.tracing import AttemptTracer
@@ -264,22 +262,6 @@ def bind_http(address: str, purpose: str, backlog: int | None = None) -> socket.
     except OSError as error:
         reason = error.strerror or error
         raise StartError(f"cannot listen for {purpose} on {address}: {reason}; choose another --http") from None
-
-
-def on_unhandled_exception(work: asyncio.Task[None], context: dict[str, object]) -> None:
-    """Stop the process on an unhandled exception, because its state can no longer be trusted.
-
-    OS errors are only logged: a client must not be able to stop a node by disconnecting at the wrong moment.
-    """
-    error = context.get("exception")
-    # uvloop raises this when its TLS layer writes to a connection that a timeout has just closed.
-    is_closed = "transport" in context and isinstance(error, RuntimeError) and "the handler is closed" in str(error)
-    if not isinstance(error, BaseException) or isinstance(error, OSError) or is_closed:
-        logger.warning("%s: %s", context.get("message"), error or "no exception")
-        return
-    if not isinstance(error, CorruptState):  # The rebuild logs damage, which is not a bug.
-        logger.critical("unhandled exception: %s", context.get("message"), exc_info=error)
-    work.cancel()
 
 
 def socket_path(address: str) -> str:

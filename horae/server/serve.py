@@ -33,14 +33,8 @@ from executor.http.webhook import WebhookSender
 from horae.server.api_probe import ApiProbe
 from horae.server.audit_stream import AuditStream, check_destination
 from horae.server.bind_policy import open_probes
-from horae.server.execution import (
-    StartError,
-    bind_http,
-    host_id,
-    on_unhandled_exception,
-    open_executors,
-    set_up_process,
-)
+from horae.server.event_loop import new_loop, on_unhandled_exception
+from horae.server.execution import StartError, bind_http, host_id, open_executors, set_up_process
 from horae.server.joining import MembershipRequest, node_files
 from horae.server.local_workers import LocalWorkers
 from horae.server.raft_process import OnUpgrade, check_halted, command_line, start_raft_process
@@ -126,7 +120,7 @@ def run_node(settings: ServeSettings, on_listening: Callable[[], None] | None = 
     tls = NodeTls.of(settings, SystemClock().wall_ms)
     tracer = set_up_process(settings, settings.node_id)
     try:
-        uvloop.run(_serve(settings, keys, tracer, tls, sign_on, on_listening))
+        uvloop.run(_serve(settings, keys, tracer, tls, sign_on, on_listening), loop_factory=new_loop)
     except StoppedEarly:
         return 0
     except StartError as error:

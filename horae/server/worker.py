@@ -17,14 +17,8 @@ from typing import TYPE_CHECKING
 import uvloop
 
 from executor.base import watchdog
-from horae.server.execution import (
-    StartError,
-    bind_http,
-    host_id,
-    on_unhandled_exception,
-    open_executors,
-    set_up_process,
-)
+from horae.server.event_loop import new_loop, on_unhandled_exception
+from horae.server.execution import StartError, bind_http, host_id, open_executors, set_up_process
 from horae.server.sd_notify import Notifier
 from horae.server.worker_channel import WorkerConnector
 from horae.server.worker_settings import WorkerSettings
@@ -59,7 +53,7 @@ def run_worker(settings: WorkerSettings) -> int:
     tracer = set_up_process(settings, node)
     code = 0
     try:
-        uvloop.run(_run(settings, node, token, tls, tracer))
+        uvloop.run(_run(settings, node, token, tls, tracer), loop_factory=new_loop)
     except* (JoinRejected, StartError) as errors:
         logger.critical("worker %s is exiting: %s", node, errors.exceptions[0])
         code = EXIT_REJECTED if errors.subgroup(JoinRejected) else 1

@@ -1,16 +1,17 @@
-"""Uncaught errors that do and do not stop a node."""
+"""The threads of a node's event loop, and the uncaught errors that do and do not stop the node."""
 
 import asyncio
 import select
 import socket
 import ssl
+import threading
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 import uvloop
 
-from horae.server.execution import on_unhandled_exception
+from horae.server.event_loop import new_loop, on_unhandled_exception
 from statemachine.store.errors import CorruptState
 from tests.support.certificates import Authority
 
@@ -70,3 +71,19 @@ async def test_damage_stops_the_node_without_a_traceback(caplog: pytest.LogCaptu
     with pytest.raises(asyncio.CancelledError):
         await work
     assert "CorruptState" not in caplog.text
+
+
+def test_threads_of_a_peak_end_while_the_loop_runs() -> None:
+    together = threading.Barrier(12, timeout=30)
+
+    def meet() -> threading.Thread:
+        together.wait()
+        return threading.current_thread()
+
+    async def survivors() -> list[threading.Thread]:
+        threads = await asyncio.gather(*(asyncio.to_thread(meet) for _ in range(together.parties)))
+        for thread in threads:
+            thread.join(30)
+        return [thread for thread in threads if thread.is_alive()]
+
+    assert uvloop.run(survivors(), loop_factory=new_loop) == []
