@@ -37,7 +37,7 @@ class Workers:
 
     @property
     def description(self) -> str:
-        return f"{self.workers:,} workers, {self.rate:,} callbacks/s for {self.seconds} s"
+        return f"{self.workers:,} cluster workers, {self.rate:,} callbacks/s for {self.seconds} s"
 
     async def measure(self, env: Environment) -> Round:
         async with env.cluster() as (cluster, api):

@@ -70,7 +70,7 @@ GUARANTEES: Mapping[str, str] = {
     "linearizable-reads": "Reads are linearizable, and local reads report their staleness",
     "start-delay": "Due runs start in order whenever there is room",
     "tenant-isolation": "A hostile team does not affect other teams",
-    "placement": "Runs go to matching nodes, and workers only execute",
+    "placement": "Runs go to matching nodes, and cluster workers only execute",
     "notifications": "Subscribed events are notified at least once, and no others are",
     "retention": "Runs are pruned when they expire, and not before",
     "history": "No run is lost when it moves to the archive",

@@ -32,7 +32,7 @@ class HoraeTasks:
 
     @property
     def description(self) -> str:
-        return f"{self.jobs:,} empty Python tasks on one worker, {self.concurrency} at a time"
+        return f"{self.jobs:,} empty Python tasks on one task worker, {self.concurrency} at a time"
 
     async def measure(self, env: Environment) -> Round:
         async def run_tasks(prefix: str, dues_s: Sequence[float]) -> list[float]:

@@ -31,7 +31,7 @@ SCENARIO_BYTES_MAX = 128 * MIB
 )
 @click.option("--seed", type=click.IntRange(0), help="Random seed of the first scenario. [default: random]")
 @click.option("--seeds", type=click.IntRange(1), help="Stop after this many scenarios, each with a different seed.")
-@click.option("--jobs", type=click.IntRange(1), help="Number of worker processes. [default: one per CPU]")
+@click.option("--jobs", type=click.IntRange(1), help="Number of parallel processes. [default: one per CPU]")
 @click.option("--replay", type=click.File("rb"), help="Run the scenario in this file instead of searching.")
 def fuzz(
     duration: float | None, seed: int | None, seeds: int | None, jobs: int | None, replay: BinaryIO | None

@@ -52,7 +52,9 @@ def _build(context: click.Context, parameter: click.Parameter, folder: Path | No
     help="Random seed that determines which faults are injected and when. [default: random]",
 )
 @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True, help="Number of nodes.")
-@click.option("--workers", type=click.IntRange(0, 16), default=WORKERS, show_default=True, help="Number of workers.")
+@click.option(
+    "--workers", type=click.IntRange(0, 16), default=WORKERS, show_default=True, help="Number of cluster workers."
+)
 @click.option(
     "--duration",
     default="10m",

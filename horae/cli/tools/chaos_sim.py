@@ -94,7 +94,7 @@ def _fault_list() -> str:
     callback=_numbers,
     help="Inject only the faults at these positions in the seed's sequence (1 to --steps), such as 3,7, or 'none'.",
 )
-@click.option("--jobs", type=click.IntRange(1), help="Number of worker processes. [default: one per CPU]")
+@click.option("--jobs", type=click.IntRange(1), help="Number of parallel processes. [default: one per CPU]")
 @click.option("--stop-after", type=click.IntRange(1), help="Stop after this many failed simulations.")
 @click.option(
     "--shrink/--no-shrink",
