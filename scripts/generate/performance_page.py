@@ -1,6 +1,7 @@
 """The tables of docs/performance.md. In their templates, `{name}` stands for a figure in bench/results.json."""
 
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 from bench.creates import KEPT, MISSING, REFUSED
 from bench.harness.receiver import DELIVERY_ERRORS
 from bench.many_workers import LEASES_LOST
+from bench.mission.operators import FAILURES
 from bench.overload import ELECTIONS, EXPIRED, UNACCOUNTED
 from bench.report import NOT_MEASURED, format_value
 from bench.results import BARE, Result, Results, load_results
@@ -15,8 +17,9 @@ from scripts.peers.run import HORAE, PEER_SUFFIX
 
 ROOT = Path(__file__).parents[2]
 PART = re.compile(r"(<!-- Generated from bench/results.json: (\w+)\. -->\n).*?(<!-- End of the generated)", re.DOTALL)
-FAULTS = (*DELIVERY_ERRORS, MISSING, REFUSED, KEPT, LEASES_LOST, EXPIRED, ELECTIONS, UNACCOUNTED)
+FAULTS = (*DELIVERY_ERRORS, FAILURES, MISSING, REFUSED, KEPT, LEASES_LOST, EXPIRED, ELECTIONS, UNACCOUNTED)
 """Counts that a row shows whenever they are above 0 in any round."""
+BUILD = "Horae {horae} (`{commit}`) on Python {python}; {cores} cores of {machine}; {disk}"
 
 P99, CREATES = "p99 {start delay p99 (s)} s", "{creates per s} per second"
 FILES = (
@@ -26,10 +29,9 @@ FILES = (
 WORKLOADS = {
     "mission": "p99 {start delay p99, median minute (s)} s in the median minute, and "
     "{start delay p99, worst minute (s)} s in the worst. "
+    "`horae status` takes up to {slowest status (s)} s. "
     "A member writes {disk writes per run and member (KB)} KB per run",
-    "realistic": P99,
     "realistic-teams": P99,
-    "burst-100k": P99,
     "sustained": P99,
     "ceiling": f"{{callbacks per s}} per second, {P99}",
     "failover": "The latest call is {start delay max (s)} s late",
@@ -72,17 +74,28 @@ def fill_page(page: str, results: Results) -> str:
     return PART.sub(lambda part: "\n".join([part[1], *TABLES[part[2]](results), "", part[3]]), page)
 
 
+def _builds(results: Results) -> Iterator[str]:
+    """Name the build and the machine. If the results have several, say which benchmarks each of them ran."""
+    names_by_build = defaultdict(list)
+    for name, result in results.items():
+        if not name.endswith(PEER_SUFFIX):
+            names_by_build[BUILD.format_map(result.machine)].append(f"`{name}`")
+    for build, names in names_by_build.items():
+        benchmarks = ", ".join(names) if len(names_by_build) > 1 else "All benchmarks"
+        yield f"- {benchmarks}: {build}."
+
+
 def _table(templates: Mapping[str, str], results: Results) -> Iterator[str]:
-    yield "| Workload | Result | Baseline | Build |\n|---|---|---|---|"
+    yield "| Workload | Result | Baseline |\n|---|---|---|"
     for name, template in templates.items():
         if result := results.get(name):
             yield _row(name, [_figures(template, result)], [result])
         else:
-            yield f"| `{name}`: {HORAE[name].description} | {NOT_MEASURED} | | |"
+            yield f"| `{name}`: {HORAE[name].description} | {NOT_MEASURED} | |"
 
 
 def _comparison(results: Results) -> Iterator[str]:
-    yield "| Workload | Horae | Peer | Baselines | Build |\n|---|---|---|---|---|"
+    yield "| Workload | Horae | Peer | Baselines |\n|---|---|---|---|"
     for name, template in COMPARISONS.items():
         if ours := results.get(name):
             peer, text = results.get(name + PEER_SUFFIX), _figures(template, ours)
@@ -104,11 +117,11 @@ def _figures(template: str, result: Result) -> str:
 
 def _row(name: str, cells: list[str], sources: list[Result]) -> str:
     baselines = " and ".join(f"{result.median(BARE):,.0f}" for result in sources if result.median(BARE))
-    build = "{horae}, `{commit}`, Python {python}".format_map(sources[0].machine)
-    return f"| `{name}`: {sources[0].description} | {' | '.join(cells)} | {baselines} | {build} |"
+    return f"| `{name}`: {sources[0].description} | {' | '.join(cells)} | {baselines} |"
 
 
 TABLES: dict[str, Callable[[Results], Iterator[str]]] = {
+    "builds": _builds,
     "workloads": partial(_table, WORKLOADS),
     "peers": _comparison,
     "overload": partial(_table, OVERLOAD),

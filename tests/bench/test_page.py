@@ -11,7 +11,7 @@ from scripts.generate.performance_page import COMPARISONS, OVERLOAD, RESOURCES, 
 from scripts.peers.run import HORAE, PEER_SUFFIX, PEERS
 from tests.support.paths import ROOT
 
-BUILD = {"horae": "0.5.0", "commit": "abc", "python": "3.11"}
+BUILD = {"horae": "0.5.0", "commit": "abc", "python": "3.11", "cores": "2", "machine": "a CPU", "disk": "ext4"}
 FIGURES = {DELAY_P99: [3], MISSING: [0], BARE: [4_000]}
 RESULT = Result(description="d", parameters={"jobs": 5}, machine=BUILD, date="", figures=FIGURES)
 
@@ -23,16 +23,24 @@ def table(name: str, results: Results) -> str:
     return "\n".join(lines)
 
 
-def test_each_row_names_its_own_build() -> None:
-    newer = replace(RESULT, machine={"horae": "0.6.0", "commit": "def", "python": "3.14"})
-    text = table("workloads", {"realistic": RESULT, "sustained": newer})
-    assert "| `realistic`: d | p99 3 s | 4,000 | 0.5.0, `abc`, Python 3.11 |" in text
-    assert "| `sustained`: d | p99 3 s | 4,000 | 0.6.0, `def`, Python 3.14 |" in text
+def test_one_build_is_named_once() -> None:
+    results = {"failover": RESULT, "sustained": RESULT}
+    line = "- All benchmarks: Horae 0.5.0 (`abc`) on Python 3.11; 2 cores of a CPU; ext4."
+    assert table("builds", results).splitlines()[1:-1] == ["", line, ""]
+    assert "| `sustained`: d | p99 3 s | 4,000 |\n" in table("workloads", results)
+
+
+@pytest.mark.parametrize("change", [{"commit": "def"}, {"machine": "another CPU"}, {"python": "3.14"}])
+def test_mixed_builds_name_their_benchmarks(change: dict[str, str]) -> None:
+    other = replace(RESULT, machine=BUILD | change)
+    text = table("builds", {"realistic": RESULT, "sustained": other, "failover": RESULT})
+    assert "- `realistic`, `failover`: Horae" in text
+    assert "- `sustained`: Horae" in text
 
 
 def test_a_fault_in_any_round_is_shown() -> None:
     result = replace(RESULT, figures={MISSING: [0, 0, 7]}, error="failed")
-    assert f"**{MISSING}: 0 (0 to 7)**; **did not finish**" in table("workloads", {"realistic": result})
+    assert f"**{MISSING}: 0 (0 to 7)**; **did not finish**" in table("workloads", {"sustained": result})
 
 
 @pytest.mark.parametrize("change", [{}, {"date": "later"}, {"machine": BUILD | {"commit": "def"}}, {"parameters": {}}])
