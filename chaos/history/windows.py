@@ -14,6 +14,7 @@ CLOCK_MEMORY_S = Allowance(30.0, _CLOCKS, "for up to 30 s")
 """The leader keeps a member's readings for 12 s, and the other nodes keep the leader's for as long."""
 UNCONFIRMED_S = Allowance(10.0, _CLOCKS, "10 s further behind")
 CLOCK_ERROR_MAX_S = FOLLOWED_S + TRUSTED_S
+SETBACK_S = Allowance(15.0, _CLOCKS, "at most 15 s before the last time that it stored")
 KILL_NOTICE_S = Allowance(0.1, MEASUREMENT, "a killed call within 0.1 s")
 _SUSPENSION = "concepts/how-it-works.md#node-failure"
 RESUME_KILL_S = Allowance(1.0, _SUSPENSION, "within a second of resuming")
@@ -79,7 +80,9 @@ def estimate_lag_s(history: History, at_s: float) -> float:
     if 2 * len(restarted) <= len(members):
         return 0.0
     errors = (one for one in during(history.clock_errors, since_s, at_s) if one.node in restarted)
-    return max([0.0, *(-one.offset_s for one in errors)])
+    lag_s = max([0.0, *(-one.offset_s for one in errors)])
+    stored_age_max_s = at_s + CLOCK_ERROR_MAX_S  # The cluster first stored a time when the test began.
+    return min(lag_s, stored_age_max_s + SETBACK_S)
 
 
 def clock_spread_s(history: History, from_s: float, until_s: float) -> float:

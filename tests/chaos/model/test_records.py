@@ -8,6 +8,7 @@ import pytest
 
 from chaos.history.calendar_oracle import is_excluded
 from chaos.history.events import CalendarSet, ClockError, History, JobAutoChanged, JobChanged
+from chaos.history.windows import estimate_lag_s
 from chaos.model import limits, records
 from chaos.model.job import Model
 from chaos.model.judge import Rule
@@ -15,6 +16,7 @@ from chaos.model.ticks import jitters_s
 from node.cron.hashing import stable_jitter_ms
 from statemachine.model.records import OVERDUE
 from tests.support.chaos.cases import at_ms
+from tests.support.chaos.edges import Edge
 from tests.support.chaos.histories import EPOCH_MS
 from tests.support.chaos.timelines import Timeline
 from tests.support.chaos.verdicts import at_least, at_most, breaches
@@ -162,7 +164,15 @@ KEPT: dict[str, tuple[Rule, Timeline | History]] = {
     "exactly max_runs": (MAX_RUNS, ticking(100, 200, max_runs=2)),
     "runs before the limit was set": (MAX_RUNS, ticking(100, 200).edit(150, schedule="@every 100s", max_runs=1)),
 }
+def unexcused_lag(lag_s: float) -> list[float]:
+    """Return `lag_s` unless the time may be that far behind, after a restart with a clock that is 400 days slow."""
+    slow = ClockError(node="n2", from_s=35, until_s=60, offset_s=-400 * 86_400.0)
+    history = replace(Timeline().outage(40, 45).history(), clock_errors=[slow])
+    return [lag_s] if lag_s > estimate_lag_s(history, 50) else []
+
+
 EDGES = [
+    Edge("time from a very slow clock", "SETBACK_S", unexcused_lag, float, 71),
     at_most("unrecorded tick", ONE, 3.005, lambda s: ticking().request("pause", 100 + s)),
     at_most("tick fired ahead", KNOWN, 60, lambda s: ticking().due(100, 100 - s).edit(50, run_at_ms=0), "AHEAD_S"),
     at_most("early call", EARLY, 0.005, lambda s: ticking().due(100).runs(100 - s), step=0.001),
