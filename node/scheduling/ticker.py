@@ -39,7 +39,7 @@ from raftlog.base.load import BATCHES_MAX, Load
 from statemachine.model.clock import is_clock_skewed
 from statemachine.model.grace import grace_ms
 from statemachine.model.limits import OUTAGE_MIN_MS
-from statemachine.model.records import BUCKETS, Interruption, Scheduling, SkipReason
+from statemachine.model.records import BUCKETS, Downtime, Interruption, Job, Scheduling, SkipReason
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
 from statemachine.queries.due_index import DuePlace, DueTick, end_of
 from statemachine.queries.read_view import ReadView
@@ -467,7 +467,7 @@ class Ticker:
         release_ms = plan.timeline.due_ms(due_ms)
         if now_ms - release_ms <= job.misfire_grace_s * 1000:
             return False
-        if now_ms - release_ms <= grace_ms(job, release_ms, self.scheduling.downtime):
+        if _is_excused_by_conversion(job, release_ms, now_ms, self.scheduling.downtime):
             return True
         if self._interruptions is None:
             self._interruptions = _interruptions(view, now_ms)
@@ -475,6 +475,14 @@ class Ticker:
         return is_only_backlogged(
             job, release_ms=release_ms, now_ms=now_ms, interruptions=self._interruptions, previous=previous
         )
+
+
+def _is_excused_by_conversion(job: Job, release_ms: int, now_ms: int, downtime: Downtime | None) -> bool:
+    """Return whether a conversion extends a tick's grace until now, and the job's own pause has not used it up."""
+    if now_ms - release_ms > grace_ms(job, release_ms, downtime):
+        return False
+    missed_ms = release_ms + job.misfire_grace_s * 1000
+    return not any(one.since_ms <= release_ms and missed_ms < (one.until_ms or now_ms) for one in job.interruptions)
 
 
 def _cover_until_ms(tick: DueTick, horizon_ms: int) -> int:

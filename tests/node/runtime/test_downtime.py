@@ -60,3 +60,27 @@ def test_no_tick_is_missed(tmp_path, fields):
 
 def test_ordinary_outage_misses_them(tmp_path):
     assert len(missed_ticks(tmp_path, is_conversion=False, misfire_grace_s=2, overlap_policy="allow")) > 10
+
+
+@pytest.mark.parametrize("misfire_policy", ["skip", "run_once"])
+def test_ticks_of_a_job_that_was_paused_meanwhile_follow_its_misfire_policy(tmp_path, misfire_policy):
+    request = JobRequest(
+        name="job",
+        target=HttpTarget(url="http://target/10"),
+        schedule=f"@every {EVERY_S}s",
+        misfire_policy=misfire_policy,
+        misfire_grace_s=2,
+    )
+    with closing(MemoryCluster(tmp_path)) as cluster:
+        cluster.run(2)
+        job_id = cluster.call(lambda service: service.jobs.create(request)).job_id
+        cluster.call(lambda service: service.jobs.pause(job_id))
+        for name in cluster.nodes:
+            cluster.crash(name, downtime_s=20)
+        with cluster.machine.begin(write=True) as state:
+            begin_downtime(state, state.tables)
+        cluster.run(40)
+        resumed = cluster.call(lambda service: service.jobs.resume(job_id, since="paused_at"))
+        cluster.run(10)
+        assert resumed.dropped_runs > 10
+        assert abs(len(cluster.attempts) + resumed.dropped_runs - 50 // EVERY_S) <= 2
