@@ -5,6 +5,7 @@ import os
 import secrets
 from collections.abc import Sequence
 from contextlib import closing
+from importlib.util import find_spec
 from typing import BinaryIO, NoReturn
 
 import click
@@ -46,6 +47,8 @@ def fuzz(
       horae chaos fuzz --duration 15m
       horae chaos fuzz --seed 42 --seeds 1
     """
+    if find_spec("awscrt") is None:  # Without it, signed calls fail, which the checks would report as a violation.
+        raise click.UsageError("The fuzzer needs the AWS extra. Install it in the Horae checkout: pip install '.[aws]'")
     if replay is not None:
         _replay(replay)
         return

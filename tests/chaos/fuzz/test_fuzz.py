@@ -1,5 +1,6 @@
 """The fuzzer passes on the product, fails on planted bugs, and replays every scenario that once failed."""
 
+import sys
 from collections.abc import Set
 from functools import partial
 from itertools import count
@@ -205,6 +206,12 @@ def test_a_count_of_seeds_replaces_the_default_duration(
     monkeypatch.setattr("chaos.fuzz.runner.generate", lambda seed: PAUSED_UPDATE)
     result = CliRunner().invoke(fuzz, ["--seed", "7", "--jobs", "1", *options])
     assert result.stdout == f"passed: seeds 7 to {last_seed}\n"
+
+
+def test_a_missing_extra_is_a_usage_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "awscrt", None)
+    result = CliRunner().invoke(fuzz, ["--seeds", "1"])
+    assert result.exit_code == 2 and "pip install '.[aws]'" in result.stderr
 
 
 def test_progress_is_shown_between_scenarios(monkeypatch: pytest.MonkeyPatch) -> None:
