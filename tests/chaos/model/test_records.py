@@ -164,6 +164,8 @@ KEPT: dict[str, tuple[Rule, Timeline | History]] = {
     "exactly max_runs": (MAX_RUNS, ticking(100, 200, max_runs=2)),
     "runs before the limit was set": (MAX_RUNS, ticking(100, 200).edit(150, schedule="@every 100s", max_runs=1)),
 }
+
+
 def unexcused_lag(lag_s: float) -> list[float]:
     """Return `lag_s` unless the time may be that far behind, after a restart with a clock that is 400 days slow."""
     slow = ClockError(node="n2", from_s=35, until_s=60, offset_s=-400 * 86_400.0)
