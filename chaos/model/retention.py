@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from chaos.history.allowances import Allowance
 from chaos.history.conditions import Conditions
-from chaos.history.events import FinalState, History, JobChanged, Pruned, TeamRetentionSet, Violation
+from chaos.history.events import FinalState, History, JobChanged, Pruned, RunChanged, TeamRetentionSet, Violation
 from chaos.history.periods import during, union
 from chaos.history.queries import latest_state
 from chaos.history.stored_runs import StoredRun, stored_runs
@@ -47,8 +47,12 @@ class Retention:
             self.by_job[run.job_id].append(run)
         self._job_changes: defaultdict[str, list[JobChanged]] = defaultdict(list)
         self._team_changes: defaultdict[str, list[TeamRetentionSet]] = defaultdict(list)
+        self._listed_ms = {run_id: run.created_ms for run_id, run in self.runs.items()}
+        """When each run first had a record. A resume or an edit can replace that of a skipped tick with a new one."""
         for entry in history.truth:
-            if isinstance(entry, JobChanged):
+            if isinstance(entry, RunChanged) and entry.run_id in self.runs:
+                self._listed_ms[entry.run_id] = min(self._listed_ms[entry.run_id], history.wall_ms(entry.at_s))
+            elif isinstance(entry, JobChanged):
                 self._job_changes[entry.job_id].append(entry)
             elif isinstance(entry, TeamRetentionSet):
                 self._team_changes[entry.team].append(entry)
@@ -80,8 +84,8 @@ class Retention:
 
     def newer(self, run: StoredRun, now_ms: int) -> int:
         """Count the "newer runs of any kind or outcome". For node runs, `keep_runs` applies "to the parent"."""
-        counted = (one for one in self.by_job[run.job_id] if not one.is_node_run and one.created_ms <= now_ms)
-        return sum(one.order > run.order for one in counted)
+        listed = (one for one in self.by_job[run.job_id] if self._listed_ms[one.run_id] <= now_ms)
+        return sum(one.order > run.order for one in listed if not one.is_node_run)
 
     def is_beyond(self, limits: Limits, run: StoredRun, now_ms: int) -> bool:
         return now_ms - run.ended_ms > limits.age_ms or (limits.runs < inf and self.newer(run, now_ms) >= limits.runs)
