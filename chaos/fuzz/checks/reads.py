@@ -109,7 +109,7 @@ def check_job_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:
             first_ms, last_ms = unix_ms(start) + 1, unix_ms(start) + 4 * 3_600_000
             if 0 < len(expected := job.ticks(first_ms, last_ms)) < PREVIEW_TICKS:
                 ticks = [tick for tick in map(unix_ms, get(path)["ticks"]) if tick <= last_ms]
-                yield from _compare(path, ticks, expected)
+                yield from _compare(path, ticks, _within_max_runs(get(f"/v1/jobs/{job_id}"), expected, len(ticks)))
     start_ms = model.exchanges[-1].when.last_ms + 60_000
     path = f"/v1/upcoming?from={rfc3339(int(start_ms))}&within=10"
     upcoming = [(one["job_id"], unix_ms(one["due_at"])) for one in get(path) if not one["run_id"]]
@@ -122,6 +122,17 @@ def check_job_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:
             expected = {tick for tick in times_ms if start_ms < due_ms[tick] < start_ms + 10_000}
             ticks = [tick for key, tick in upcoming if key == job_id and tick not in on_edge]
             yield from _compare(path, ticks, () if job.paused else expected)
+
+
+def _within_max_runs(job: Json, ticks: Iterable[int], shown: int) -> list[int]:
+    """Return the ticks that a preview of `shown` ticks must have. It ends with the runs that the job has left.
+
+    A preview that starts in the past also has room for the runs since then.
+    """
+    if job["max_runs"] is None:
+        return list(ticks)
+    left = job["max_runs"] - job["runs_used"]
+    return sorted(ticks)[: min(max(shown, left), job["max_runs"])]
 
 
 def check_run_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:
