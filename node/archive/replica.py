@@ -44,6 +44,12 @@ class Replica(NodePart):
         """Paths of files that should be in S3 but are not, for example after a restore. The members keep those."""
         self.status = ArchiveStatus()
         """As of the last step."""
+        self._missing_since_s = 0.0
+
+    @property
+    def missing_s(self) -> float:
+        """Seconds since this node last had all of its files."""
+        return self._clock.monotonic() - self._missing_since_s if self.status.files_missing else 0.0
 
     async def run(self) -> None:
         await asyncio.to_thread(self._store.folder.clear_incoming)
@@ -86,6 +92,8 @@ class Replica(NodePart):
             await in_store_thread(self._store.cache.update, in_s3, self._store.parts)
 
     def _report(self, files: Sequence[HistoryFile], missing: int) -> None:
+        if not self.status.files_missing:
+            self._missing_since_s = self._clock.monotonic()
         self.status = ArchiveStatus(
             files=len(files),
             runs=sum(file.runs for file in files),

@@ -19,6 +19,8 @@ DISK_LOW_BYTES = GIB
 """Four times the reserve at which a node rejects writes."""
 DATABASE_FULL_FRACTION = 0.8
 ARCHIVE_LAG_MAX_S = 600
+ARCHIVE_COPY_S = 15
+"""The time that a healthy member may need to fetch a new history file."""
 CONNECTED_REMEDY = "Enough members are connected, so see their findings and logs (docs/runbooks/diagnose.md#no-quorum)."
 SPACE_REMEDY = "Add disk space, or keep fewer runs and logs (docs/runbooks/disk-space.md)."
 START_REMEDY = "Start or reconnect the missing members, and keep every data directory (docs/runbooks/diagnose.md)."
@@ -87,7 +89,7 @@ def check_storage(status: LogStatus, space: DiskUsage, archive: ArchiveStatus) -
         message = f"The database file of {node} has {unused / GIB:.1f} GiB of unused space."
         yield warning("database_fragmented", message, "Defragment it (docs/runbooks/disk-space.md).", node)
     remedy = "See docs/runbooks/archive.md."
-    if archive.files_missing:
+    if archive.missing_s > ARCHIVE_COPY_S:
         message = f"Node {node} lacks {plural(archive.files_missing, 'history file')}."
         yield warning("archive_files_missing", message, remedy, node)
     if archive.last_error:

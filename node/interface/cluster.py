@@ -17,6 +17,8 @@ class ArchiveStatus:
     runs: int = 0
     size_bytes: int = 0
     files_missing: int = 0
+    missing_s: float = 0.0
+    """The time for which the node has lacked files without a break. It is not in the response."""
     lag_s: float = 0.0
     last_error: str | None = None
 

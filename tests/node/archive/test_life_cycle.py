@@ -250,6 +250,26 @@ async def test_corrupt_copy_is_found_by_a_transfer_or_the_next_scrub(
     assert folder.is_intact(file)
 
 
+async def test_a_file_counts_as_missing_from_the_first_check_that_lacked_it(
+    nodes: Nodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await archive_runs(*nodes)
+    for node in nodes[:2]:
+        shutil.rmtree(store_of(node).folder.root)
+    archive, now_s = archive_of(nodes[0]), nodes[0].clock.monotonic()
+    monkeypatch.setattr(archive.replica._clock, "monotonic", lambda: now_s)
+    await archive.replica.step()
+    now_s += 20
+    assert archive.status().missing_s == 0  # It has fetched the file.
+
+    shutil.rmtree(store_of(nodes[0]).folder.root)
+    disconnect(nodes[2])
+    for expected_s in (0, 20):
+        await archive.replica.step()
+        assert archive.status().missing_s == pytest.approx(expected_s)
+        now_s += 20
+
+
 async def test_last_copy_blocks_a_removal_and_a_lost_file_can_be_forgotten(nodes: Nodes, api: TestClient) -> None:
     await archive_runs(*nodes)
     [file] = files_of(nodes[0])
