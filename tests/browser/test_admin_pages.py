@@ -213,7 +213,9 @@ def test_team_viewer_is_offered_no_changes(guarded: Guarded) -> None:
     guarded.call("PUT", "/v1/calendars/holidays", {"days": ["2099-12-25"]})
     guarded.sign_in("viewer", "billing")
     buttons = "[...document.querySelectorAll('main button:not([hidden])')].map(button => button.innerText)"
-    for page, expected in {"teams": [], "secrets": [], "calendars": ["View"], "tokens": ["Try again"]}.items():
+    for page, expected in {"teams": [], "secrets": [], "calendars": ["View"]}.items():
         screen.open(f"/ui/{page}")
         assert evaluate(screen, buttons) == ["Refresh", *expected]
-    screen.see("Permission denied")
+    screen.open("/ui/tokens")
+    screen.see("This page requires the role", "main")
+    assert evaluate(screen, buttons) == []
