@@ -198,7 +198,9 @@ class Client:
         for job in self._model.jobs.values():
             if job.job_id in self._keyed and not job.deleted and set(job.ever("after_completion")) == {"keep"}:
                 again, _ = self._send("POST", "/v1/jobs", self._keyed[job.job_id])
-                if again.status == 409 or (again.ok and again.body["job_id"] != job.job_id):
+                is_too_late = again.status == 422 and "run_at" in (one["path"] for one in again.body["errors"])
+                is_taken_for_new = again.status == 409 or is_too_late
+                if is_taken_for_new or (again.ok and again.body["job_id"] != job.job_id):
                     raise Failed("idempotency", f"repeating the creation of job {job.name} returned {again.body}")
             for verb, body in (("PATCH", {"priority": 1}), ("DELETE", None)) if not job.deleted else ():
                 stale = {"If-Match": f'"{job.current.version + 9}"'}
