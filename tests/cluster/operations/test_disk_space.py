@@ -52,10 +52,11 @@ async def test_full_database_accepts_writes_after_deleting_jobs_or_raising_the_l
         jobs = []
         while job_id := await add_job():
             jobs.append(job_id)
+        full_bytes = (await api.call("GET", "/v1/cluster"))["database"]["live_bytes"]
         for job_id in jobs[:300]:
             await api.call("DELETE", f"/v1/jobs/{job_id}")
-        await until("deleted jobs are pruned", lambda: holds_less(api, 24 * MIB), 180)
-        await until("writes are accepted", add_job, 30)
+        await until("writes are accepted", add_job, 240)
+        assert await holds_less(api, full_bytes)  # Pruning may stop as soon as there is room again.
 
         while await add_job():
             pass
