@@ -46,8 +46,8 @@ class Archive(BaseService):
 
     def status(self) -> ArchiveStatus:
         lag_s = self.archiver.lag_s // 60 * 60  # whole minutes, so that a healthy cluster's status does not change
-        missing_s, last_error = self.replica.missing_s, self.archiver.last_error
-        return replace(self.replica.status, missing_s=missing_s, lag_s=lag_s, last_error=last_error)
+        missing_s = self.replica.missing_s
+        return replace(self.replica.status, missing_s=missing_s, lag_s=lag_s, last_error=self.archiver.last_error)
 
     async def download(self, name: str) -> AsyncGenerator[bytes]:
         """Stream the file with this `HistoryFile.name`. Raise NotFound or Unavailable."""
