@@ -235,6 +235,7 @@ def restore(backup: Path, data_dir: Path, read_history: ReadHistory | None = Non
     ignored = (STAGING_NAME, FOLDER_NAME, "lost+found")
     if data_dir.exists() and (not data_dir.is_dir() or any(path.name not in ignored for path in data_dir.iterdir())):
         raise NotEmpty(f"{data_dir} is not empty; move its contents away, or give another directory")
+    _check_version(backup)
     check(backup)
     staging = data_dir / STAGING_NAME  # The data directory may be a mount point, or its parent read-only.
     shutil.rmtree(staging, ignore_errors=True)
@@ -284,17 +285,25 @@ def needed_keys(data_dir: Path) -> list[str]:
 
 
 def check(backup: Path) -> BackupHeader:
-    """Verify a backup file and its cluster version, and return its header. Raise BadBackup or OSError."""
+    """Verify that a backup file is whole, and return its header. Raise BadBackup or OSError.
+
+    The cluster version does not matter here, so that the backup script of an upgraded cluster keeps working.
+    """
     with backup.open("rb") as file:
         header, chunks = read_backup(file)
-        first = next(chunks, b"")
-        try:
-            backups.check_version(header.format, first)
-        except UnsupportedVersion as error:
-            raise BadBackup(str(error)) from None
         for _ in chunks:
             pass
     return header
+
+
+def _check_version(backup: Path) -> None:
+    """Raise BadBackup if this build cannot run at the backup's cluster version."""
+    with backup.open("rb") as file:
+        header, chunks = read_backup(file)
+        try:
+            backups.check_version(header.format, next(chunks, b""))
+        except UnsupportedVersion as error:
+            raise BadBackup(str(error)) from None
 
 
 def _open_state(data_dir: Path) -> StateReader:
