@@ -90,7 +90,7 @@ test-upgrade: $(DEV)  ## Upgrade from the previous release with crashes, then to
 
 test-newest-python:  ## Run `make test` on Python 3.15 (needs micromamba)
 	micromamba create --quiet --yes --prefix $(abspath build/python) --override-channels --channel conda-forge python=3.15
-	$(MAKE) test VENV=build/newest PYTHON=$(abspath build/python)/bin/python TEST_FLAGS='$(COUNT_CASES)'
+	$(MAKE) test-tools test VENV=build/newest PYTHON=$(abspath build/python)/bin/python TEST_FLAGS='$(COUNT_CASES)'
 
 test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docker Compose (needs root and micromamba)
 	scripts/install-kubernetes $(KUBERNETES_TOOLS)
