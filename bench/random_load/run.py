@@ -110,7 +110,7 @@ async def _run(workload: Workload, cluster: LocalCluster, tls: ssl.SSLContext, s
 
 
 async def _prepare(workload: Workload, cluster: LocalCluster, api: Api) -> None:
-    """Start the stateless workers and create the groups."""
+    """Start the cluster workers and create the groups."""
     token_file = cluster.secret_file.with_name("worker.token")
     token_file.write_text((await api.call("POST", "/v1/tokens", json={"name": "bench", "role": "worker"}))["token"])
     for name in (workers := names("worker", workload.workers)):

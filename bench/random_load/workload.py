@@ -122,7 +122,7 @@ class Job:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Workload:
-    """Jobs and their hosts. `workers` stateless workers join the three nodes."""
+    """Jobs and their hosts. `workers` cluster workers join the three nodes."""
 
     hosts: list[Host]
     jobs: list[Job]
@@ -157,7 +157,7 @@ class Workload:
         }
         teams = len({job.team for job in jobs})
         lines = [
-            f"{self.calls:,} calls of {len(jobs):,} jobs, {teams} teams, {self.workers} stateless workers",
+            f"{self.calls:,} calls of {len(jobs):,} jobs, {teams} teams, {self.workers} cluster workers",
             "policies: " + (", ".join(f"{name}: {count:,}" for name, count in policies.items() if count) or "default"),
             *(f"host {index}: {per_host[index]:,} jobs, {host}" for index, host in enumerate(self.hosts)),
         ]
