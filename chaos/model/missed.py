@@ -74,7 +74,9 @@ def missed_ticks_follow_their_policy(job: Job) -> Iterator[str]:
     for life in job.runs:
         if (tick := job.tick_of(life)) is None or not life.is_called:
             continue
-        if any(_drops(pause, tick) for pause in job.timeline.pauses):
+        # As in `paused_jobs_start_no_ticks`, a node needs a step to learn of a pause.
+        known_pauses = (one for one in job.timeline.pauses if one.start.latest_s + job.step_s < life.start_s)
+        if any(_drops(pause, tick) for pause in known_pauses):
             yield f"{life} ran, although it fell due in a pause that ended with a plain resume"
         until_s = _stopped_until_s(job, tick)
         if until_s > life.start_s:  # A worker may start a run that it held when an outage began.

@@ -46,6 +46,11 @@ def after_pause(resumed_from: str, **fields: Any) -> Timeline:
     return waiting(**fields).request("pause", 8).request("resume", 100, value=resumed_from).runs(100)
 
 
+def due_in_a_pause(start_s: float) -> Timeline:
+    """Return a timeline whose tick is due just after a pause, and starts `start_s` into it."""
+    return waiting().request("pause", 9.9).runs(9.9 + start_s).request("resume", 20, value="now")
+
+
 def catching_up(first_s: float, second_s: float) -> Timeline:
     """Return a timeline in which two missed ticks take a second each."""
     return after_outage(misfire_policy="catch_up").due(4, 30).runs(first_s, 1).due(6, 30).runs(second_s, 1)
@@ -149,6 +154,7 @@ EDGES = [
     at_most("end of a displaced run", DISPLACED, 90, lambda s: waiting().becomes("skipped", s, OVERDUE).due(75)),
     at_most("missed tick", MISSED, 6, lambda s: after_outage(4, back_s=6 + s), "OUTAGE_EDGES_S"),
     at_most("start in a pause", PAUSED, 1.505, lambda s: waiting().request("pause", 10).runs(10 + s)),
+    at_most("start of a tick that a resume would skip", MISSED, 1.505, due_in_a_pause),
     at_most("kill grace", REPLACED, 19.5, replaced),
     at_most("no kill grace for a success", REPLACED, 16.5, lambda s: replaced(s, "succeeded")),
 ]
