@@ -13,7 +13,8 @@ from chaos.fuzz.model import AHEAD_MS, PROMPT_MS, Finding, JobModel, Model, Revi
 from chaos.fuzz.scenario import EPOCH_MS, Json, second
 from chaos.fuzz.target import Call
 from chaos.history.allowances import JITTER_S, ROUNDING_S
-from chaos.history.lifetimes import Lifetime
+from chaos.history.events import QuotaSet
+from chaos.history.lifetimes import Lifetime, attempts_of
 from chaos.history.periods import ALWAYS, NEVER, Periods, at_least, during, union
 from chaos.model import backoff
 from chaos.model import job as policies
@@ -142,6 +143,7 @@ def _lacking(model: Model, job: JobModel, revision: Revision, waited: Periods) -
     for settings in model.values(f"/v1/teams/{job.team}", first_ms - PROMPT_MS, last_ms):
         if quota := settings.get("max_concurrent"):  # Claims ahead of time may use half.
             lacking |= at_least(quota - quota // 2, _attempts(model, team))
+            lacking |= at_least(quota, [*_attempts(model, team), *_claims_under_earlier_quotas(model, job.team)])
     members = [other for other in team if revision["group"] in other.ever("group")]
     attempts = list(_attempts(model, members))
     changes = model.groups().get((job.team, revision["group"]), [])
@@ -154,6 +156,18 @@ def _lacking(model: Model, job: JobModel, revision: Revision, waited: Periods) -
             closed |= _without_node(model, members, revision["group"])  # Such a run "may leave its turn unused".
         lacking |= closed & _during(since.first_ms, until.last_ms)
     return lacking & in_force
+
+
+def _claims_under_earlier_quotas(model: Model, team: str) -> Iterator[Periods]:
+    """Yield the time until its start of each claim that preceded a change of the quota. These may fill all of it."""
+    assert model.history is not None
+    quotas = (one for one in model.history.truth if isinstance(one, QuotaSet) and one.team == team)
+    changes_s = [one.at_s for one in quotas]
+    job_ids = {job.job_id for job in model.jobs.values() if job.team == team}
+    for attempt in attempts_of(model.history).values():
+        if attempt.claim.job_id in job_ids:
+            changed_s = next((at_s for at_s in changes_s if at_s >= attempt.claim.at_s), inf)
+            yield during(changed_s, min(attempt.start_s, attempt.freed_s))
 
 
 def _without_node(model: Model, jobs: list[JobModel], group: str) -> Periods:

@@ -247,3 +247,20 @@ def test_the_speed_of_the_machine_does_not_change_a_scenario(monkeypatch: pytest
         assert run_scenario(BURST_AND_EDIT, model) == []
     (fast_job,), (slow_job,) = fast.jobs.values(), slow.jobs.values()
     assert fast_job.runs == slow_job.runs
+
+
+MANUAL_RUN_BEFORE_A_TICK = parse_scenario("""
+4 PUT /v1/teams/default {"max_concurrent": 1}
+4.1 POST /v1/jobs {"name": "a", "schedule": "@every 20s", "target": {"type": "http", "url": "https://t.test/"}}
+25.6 POST /v1/jobs/{a}:run {}
+31 GET /v1/jobs/{a}
+""")
+
+
+def test_early_claims_that_fill_an_unchanged_quota_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert run_scenario(MANUAL_RUN_BEFORE_A_TICK) == []
+    monkeypatch.setattr(
+        "statemachine.dispatch.dispatcher._Team.is_full",
+        lambda team, ahead: team.quota is not None and team.use.held >= team.quota,
+    )
+    assert [finding.check for finding in run_scenario(MANUAL_RUN_BEFORE_A_TICK)] == ["late-start"]
