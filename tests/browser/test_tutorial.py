@@ -19,7 +19,7 @@ from node.launcher.ports import BLOCK, PortBlock
 from tests.support.browser.dev_node import wait_until
 from tests.support.browser.screen import Screen
 from tests.support.browser.shell_session import ShellSession
-from tests.support.manual import CURRENT, LONG_MANUALS, Manual
+from tests.support.manual import CURRENT, LONG_MANUALS, PROMISED, Manual
 from tests.support.paths import ROOT
 
 PAGE = "docs/tutorial.md"
@@ -59,6 +59,13 @@ def missing_from(printed: str, shown: Sequence[str]) -> list[str]:
     return missing
 
 
+def possible_orders(script: str, shown: list[str]) -> list[list[str]]:
+    """Return the orders in which the lines may appear. An import creates its two jobs concurrently."""
+    if script.startswith("horae crontab import") and script.endswith("horae job list\n"):
+        return [shown, [*shown[:-2], shown[-1], shown[-2]]]
+    return [shown]
+
+
 class Ports:
     """Free ports that replace 8101-8103 and 7101-7103 and have the same last digits."""
 
@@ -85,7 +92,8 @@ class TutorialUser:
     def do(self, block: Block) -> None:
         printed = self._shell.run(self._ports.substitute(block.script), timeout_s=BLOCK_TIMEOUT_S)
         shown = [self._ports.substitute(line) for line in block.shown]
-        assert missing_from(printed, shown) == [], f"{block.script}printed:\n{printed}"
+        missing = min((missing_from(printed, lines) for lines in possible_orders(block.script, shown)), key=len)
+        assert missing == [], f"{block.script}printed:\n{printed}"
         if "kill -9" in block.script:
             self.killed_at = datetime.now(UTC)
 
@@ -220,6 +228,13 @@ def instant(text: str) -> datetime:
 )
 def test_expected_output_is_matched_in_order(shown: list[str], missing: list[str]) -> None:
     assert missing_from("a   b c\n  d\n", shown) == missing
+
+
+@pytest.mark.parametrize("manual", [CURRENT, PROMISED], ids=str)
+def test_only_the_imported_jobs_may_change_places(manual: Manual) -> None:
+    orders = [possible_orders(block.script, list(block.shown)) for block in blocks_of(manual.read(PAGE))]
+    [(_, swapped)] = [found for found in orders if len(found) > 1]
+    assert [line.split()[0] for line in swapped[-3:]] == ["report", "backup-nightly", "rotate-logs"]
 
 
 def test_tutorial_covers_the_main_commands() -> None:
