@@ -157,7 +157,7 @@ power-cut: $(DEV)  ## Cut the power of real nodes under load, which drops their 
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 4m --nemesis power-cut $(COUNT_CAMPAIGN)
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --nemesis power-cut,wipe,defrag $(COUNT_CAMPAIGN)
 
-soak: test-tools  ## Check that a real cluster leaks nothing under a steady load with faults (90 minutes, or SOAK_DURATION=20m)
+soak: test-tools  ## Check that a real cluster leaks nothing under a steady load with faults (90 minutes, or SOAK_DURATION=30m)
 	$(VENV)/bin/python -m scripts.qualification.soak $(SEED_FLAG) $(if $(SOAK_DURATION),--duration $(SOAK_DURATION))
 
 bench-random: $(RUNTIME)  ## Check delivery under 20 random workloads (about 12 minutes; needs an idle machine)

@@ -118,7 +118,7 @@ class TestDriver:
 
     def test_nightly_run_has_the_full_length_and_keeps_the_record(self) -> None:
         set_recipe("echo $(SOAK_DURATION) >>build/ran")
-        assert run("soak")[1][1] == "20m"
+        assert run("soak")[1][1] == "30m"
         record = RECORD.read_text()
         assert run("soak", "--nightly")[1][1] == ""
         assert RECORD.read_text() == record

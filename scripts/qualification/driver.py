@@ -90,7 +90,7 @@ STEPS = {
     "chaos-live": Step(lane=Lane.FAULTS, adds_interfaces=True, unaffected_by=NOT_LIVE),
     "power-cut": Step(lane=Lane.FAULTS, adds_interfaces=True, unaffected_by=NOT_LIVE),
     "soak": Step(
-        lane=Lane.FAULTS, adds_interfaces=True, short_form="SOAK_DURATION=20m", unaffected_by=ASSETS + SIMULATORS
+        lane=Lane.FAULTS, adds_interfaces=True, short_form="SOAK_DURATION=30m", unaffected_by=ASSETS + SIMULATORS
     ),
     "test-upgrade": Step(lane=Lane.FAULTS, is_seeded=False, unaffected_by=ASSETS + CHAOS),
     "test-kubernetes": Step(lane=Lane.FAULTS, is_seeded=False, unaffected_by=CHAOS),
