@@ -161,7 +161,9 @@ def _misdiagnoses(history: History, fault: Fault) -> Iterator[str]:
             causes = found - set(report.consequences.get(member, ()))
             if missing := required - found:
                 yield f"{member} did not report {_listed(missing)} {when}, but {_listed(found)}"
-            if wrong := found - true - symptoms:
+            # A healthy leader that loses its majority cannot finish the archive file that it was writing.
+            of_lost_quorum = {("archive_failed", node) for code, node in found if code == "no_quorum"}
+            if wrong := found - true - symptoms - of_lost_quorum:
                 yield f"{member} wrongly reported {_listed(wrong)} {when}"
             if required and not causes:
                 yield f"{member} reported no root cause {when}"

@@ -166,3 +166,21 @@ def test_only_what_lingered_before_the_fault_is_excused() -> None:
     base = history(stalled, *RIGHT, roots=2)
     assert_violation(findings_name_the_fault, base, "wrongly reported node_stalled")
     assert not any(findings_name_the_fault(with_report(base, 9, stalled)))
+
+
+@pytest.mark.parametrize(
+    ("roots", "symptoms", "problem"),
+    [
+        ([("no_quorum", "n2")], [("archive_failed", "n2")], None),
+        ([], [("archive_failed", "n2")], "wrongly reported archive_failed of n2"),
+        ([("no_quorum", "n2"), ("archive_failed", "n2")], [], "archive_failed of n2 as a root cause"),
+    ],
+)
+def test_archiving_may_fail_only_as_a_symptom_of_a_lost_quorum(
+    roots: list[Seen], symptoms: list[Seen], problem: str | None
+) -> None:
+    causes = [("member_down", "n1"), ("member_down", "n3"), *roots]
+    outage = Fault(at_s=10, description="long-outage n1+n3 30 s", until_s=40, is_single=True)
+    reported = replace(history(*causes, *symptoms, roots=len(causes), by="n2"), faults=[outage])
+    messages = [violation.message for violation in findings_name_the_fault(reported)]
+    assert [problem in message for message in messages] == ([True] if problem else [])
