@@ -57,9 +57,16 @@ class Connection:
     def to_new(cls, settings: Settings) -> Connection:
         """Start a supervisor and connect to it. Blocks for about a millisecond. Raises OSError."""
         settings.socket.parent.mkdir(mode=0o700, exist_ok=True)
-        with socket.socket(socket.AF_UNIX) as listener, _short_address(settings.socket) as address:
+        with (
+            socket.socket(socket.AF_UNIX) as listener,
+            socket.socket(socket.AF_UNIX) as client,
+            _short_address(settings.socket) as address,
+        ):
             listener.bind(address)
             listener.listen()
+            # A supervisor exits only after a disconnection, so it must never start without a connection.
+            client.setblocking(False)
+            client.connect(address)
             with open(settings.error_log, "ab", opener=lambda path, flags: os.open(path, flags, 0o600)) as errors:
                 HelperProcess(  # It exits once the supervisor has detached, which must outlive this process.
                     module_command(MODULE, msgspec.json.encode(settings).decode()),
@@ -68,7 +75,7 @@ class Connection:
                     stderr=errors.fileno(),
                     new_session=True,
                 )
-            connection = cls.to_existing(settings.socket)
+            connection = cls(client.dup())
         connection._is_own = True
         return connection
 
