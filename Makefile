@@ -40,7 +40,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 # Tests start hundreds of processes. Without bytecode files, each of them would compile the whole program.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check check-scripts test test-all test-slow test-coverage test-dist test-long test-upgrade test-newest-python test-kubernetes test-tools docs site sdk record-log cost-budget \
+.PHONY: help install demo check check-scripts test test-all test-slow test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
 	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-hostile chaos-short mutants fuzz power-cut soak bench-random bench-peers qualify nightly dist wheel release lock clean
 
 help:  ## List the targets
@@ -87,10 +87,6 @@ test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos
 
 test-upgrade: $(DEV)  ## Upgrade from the previous release with crashes, then to the next build and back, under load (needs the Git history)
 	$(PYTEST_LONG) $(UPGRADE_TESTS)
-
-test-newest-python:  ## Run `make test` on Python 3.15 (needs micromamba)
-	micromamba create --quiet --yes --prefix $(abspath build/python) --override-channels --channel conda-forge python=3.15
-	$(MAKE) test-tools test VENV=build/newest PYTHON=$(abspath build/python)/bin/python TEST_FLAGS='$(COUNT_CASES)'
 
 test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docker Compose (needs root and micromamba)
 	scripts/install-kubernetes $(KUBERNETES_TOOLS)
@@ -204,7 +200,7 @@ release: $(DEV)  ## Build and test the wheels, the binary, the image and the cha
 
 lock: $(RUNTIME)  ## Update requirements.lock after a change to pyproject.toml; UPGRADE=--upgrade takes new versions
 	$(INSTALL) uv
-	$(UV) compile --universal --python-version 3.14 --all-extras --no-annotate $(UPGRADE) \
+	$(UV) compile --universal --python-version 3.15 --all-extras --no-annotate $(UPGRADE) \
 		--custom-compile-command 'make lock' --output-file requirements.lock pyproject.toml
 
 clean:  ## Remove the virtual environment and build output

@@ -95,7 +95,6 @@ STEPS = {
     "test-upgrade": Step(lane=Lane.FAULTS, is_seeded=False, unaffected_by=ASSETS + CHAOS),
     "test-kubernetes": Step(lane=Lane.FAULTS, is_seeded=False, unaffected_by=CHAOS),
     "test-long-live": Step(lane=Lane.TESTS, short_form="SAMPLE=0.1"),
-    "test-newest-python": Step(lane=Lane.TESTS, is_seeded=False),
     "chaos-sim": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.25", unaffected_by=(*NOT_SIMULATED, "chaos/fuzz")),
     "fuzz": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.25", unaffected_by=NOT_SIMULATED),
     "test-long-sim": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.02", unaffected_by=ASSETS),
