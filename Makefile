@@ -2,7 +2,6 @@
 VENV := .venv
 RUNTIME := $(VENV)/.installed-runtime
 DEV := $(VENV)/.installed-dev
-DIST := $(VENV)/.installed-dist
 BIOME := 2.4.10
 SHELLCHECK := 0.11.0
 # The versions are in the path, so that changing one installs it.
@@ -181,19 +180,17 @@ wheel: $(RUNTIME)  ## Build the server's and the SDK's wheel in dist/
 	rm -rf dist/*.whl
 	$(PIP) wheel --no-deps --wheel-dir dist . ./sdk
 
-dist: dist/horae  ## Build dist/horae, a standalone binary that needs no Python (building it needs Go)
+dist: dist/horae  ## Build dist/horae, a standalone binary that needs no Python (building it needs Go, micromamba and binutils)
 
-dist/horae: build/standalone/launcher build/standalone/horae/horae scripts/standalone/pack.py
+dist/horae: build/standalone/launcher $(SOURCES) requirements.lock .python-version $(wildcard scripts/standalone/*.py) | $(VENV)/bin/uv
+	@command -v micromamba >/dev/null || { echo "The binary's Python comes from micromamba. Install it and put it on the PATH." >&2; exit 1; }
+	$(VENV)/bin/python scripts/standalone/assemble.py build/standalone/horae
 	mkdir -p dist
 	$(VENV)/bin/python scripts/standalone/pack.py $< build/standalone/horae $@
 
 build/standalone/launcher: scripts/standalone/launcher.go scripts/standalone/go.mod
 	@command -v go >/dev/null || { echo "The binary's launcher needs Go. Install it and put it on the PATH." >&2; exit 1; }
-	CGO_ENABLED=0 go build -C scripts/standalone -buildvcs=false -ldflags=-s -o $(abspath $@)
-
-build/standalone/horae/horae: $(DIST) $(SOURCES) scripts/standalone/horae.spec scripts/standalone/hook-pyarrow.py
-	$(VENV)/bin/pyinstaller --noconfirm --clean --log-level WARN --distpath build/standalone \
-		--workpath build/pyinstaller scripts/standalone/horae.spec
+	CGO_ENABLED=0 go build -C scripts/standalone -buildvcs=false -trimpath -ldflags=-s -o $(abspath $@)
 
 release: $(DEV)  ## Build and test the wheels, the binary, the image and the chart in dist/release; publishes nothing
 	scripts/release $(VENV)
@@ -219,9 +216,8 @@ $(DEV): pyproject.toml requirements.lock | $(VENV)/bin/python
 	$(UV) install --python $(VENV) --constraint requirements.lock --excludes scripts/excluded-packages.txt -e '.[dev]'
 	@touch $(RUNTIME) $@
 
-$(DIST): $(RUNTIME)
-	$(INSTALL) -e '.[dist]'
-	@touch $@
+$(VENV)/bin/uv: | $(VENV)/bin/python
+	$(INSTALL) uv
 
 $(LINTERS)/.installed: | $(DEV)
 	micromamba create --quiet --yes --prefix $(abspath $(LINTERS)) --override-channels --channel conda-forge \

@@ -16,7 +16,8 @@ _GC_THRESHOLD = 50_000
 
 def main(prog_name: str | None = None) -> None:
     """Set up the module search path and run the command. Raises SystemExit."""
-    _exclude_working_directory()
+    if not sys.flags.isolated:
+        _exclude_working_directory()
     _prefer_own_sdk()
     import gc
 

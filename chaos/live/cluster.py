@@ -7,7 +7,6 @@ import asyncio
 import os
 import random
 import shutil
-import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
@@ -254,8 +253,7 @@ class LiveCluster:
             for worker in self.workers.values():
                 await self.issue_token(worker, rng)
                 worker.up()
-            # The standalone binary cannot start the SDK's child interpreters.
-            if self.workers and not self._plan.hostile and not getattr(sys, "frozen", False):
+            if self.workers and not self._plan.hostile:
                 await self._start_task_workers(rng)
         except FaultFailed as error:
             raise TimeoutError(f"the workers could not be started: {error}") from None

@@ -35,9 +35,9 @@ def module_command(module: str, *arguments: str) -> list[str]:
     """Return the command that runs a module. Use it for every Python process.
 
     `-P` keeps the working directory off the module search path; horae/__main__.py has removed it from PYTHONPATH.
-    The standalone binary accepts the same options (horae/standalone.py).
+    `-I`, with which the standalone binary starts, also ignores the PYTHON* variables and the user's packages.
     """
-    return [sys.executable, "-P", "-m", module, *arguments]
+    return [sys.executable, "-I" if sys.flags.isolated else "-P", "-m", module, *arguments]
 
 
 def die_with_parent(parent: int) -> None:

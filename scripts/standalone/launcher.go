@@ -1,9 +1,9 @@
 // The launcher is the start of dist/horae. The rest of that file is a zip archive of the program (see pack.py).
 //
 // The launcher unpacks the archive into a cache directory that is named after the archive's digest, and replaces itself
-// with the program there. The program therefore keeps the process ID, and never reads dist/horae again.
+// with the Python there. The program therefore keeps the process ID, and never reads dist/horae again.
 //
-// PyInstaller's one-file mode and makeself would unpack at every start, and PEX's scies need downloads from GitHub.
+// makeself would unpack at every start, and PEX's scies need downloads from GitHub.
 package main
 
 import (
@@ -22,7 +22,7 @@ import (
 
 const (
 	// Another build stays this long after its last start, so that two builds do not keep deleting each other. This
-	// also protects a program that has not yet locked its directory (horae/standalone.py).
+	// also protects a program that has not yet locked its directory (sitecustomize.py).
 	keepUnused = 24 * time.Hour
 	// The file system commits concurrent syncs together.
 	concurrentWrites = 32
@@ -103,7 +103,10 @@ func run(archive *zip.ReadCloser, cache cache) error {
 		}
 		return err
 	}
-	return syscall.Exec(filepath.Join(build, "horae"), os.Args, os.Environ())
+	// Python finds its library from its first argument. With -I, it ignores the PYTHON* variables, the user's packages
+	// and the working directory, so the environment can stay as it is for the programs that Horae starts.
+	python := filepath.Join(build, "libexec/horae")
+	return syscall.Exec(python, append([]string{python, "-I", "-m", "horae"}, os.Args[1:]...), os.Environ())
 }
 
 // create returns the cache's path without symbolic links, or an error if another user could put a program there.

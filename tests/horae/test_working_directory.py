@@ -43,7 +43,6 @@ def test_only_module_command_starts_python() -> None:
         "executor/base/helper_process.py",
         "chaos/sim/parallel.py",  # the process pool, which is tested below
         "horae/server/rebuild.py",  # repeats the node's own command line
-        "horae/standalone.py",  # is the interpreter
     }
 
 

@@ -62,9 +62,9 @@ def as_binary(folder: Path) -> Path:
     return shutil.copy(ROOT / "dist/horae", folder / "horae")
 
 
-def isolated(program: Path, folder: Path) -> list[str]:
+def isolated(program: Path, folder: Path, *variables: str) -> list[str]:
     """Return a command that runs `program` in `folder`, with no Python on the PATH and none of the tests' variables."""
-    return ["env", "-iC", str(folder), f"HOME={folder}", f"PATH={folder / 'nothing'}", str(program)]
+    return ["env", "-iC", str(folder), f"HOME={folder}", f"PATH={folder / 'nothing'}", *variables, str(program)]
 
 
 @pytest.fixture(autouse=True)
@@ -74,10 +74,10 @@ def no_checkout_on_the_path(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(params=[from_wheel, as_binary, *long_cases(from_git_url)])
-def horae(request: pytest.FixtureRequest, tmp_path: Path) -> list[str]:
+def horae(request: pytest.FixtureRequest, tmp_path: Path, cache_dir: Path) -> list[str]:
     """The command of a new installation."""
     install_into: Callable[[Path], Path] = request.param
-    return isolated(install_into(tmp_path), tmp_path)
+    return isolated(install_into(tmp_path), tmp_path, f"HORAE_CACHE_DIR={cache_dir}")
 
 
 @pytest.fixture

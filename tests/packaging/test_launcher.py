@@ -48,7 +48,7 @@ def test_second_start_reuses_the_private_files_of_the_first(binary: Path, tmp_pa
     assert build.parent == tmp_path / "home/.cache/horae"
     assert build.stat().st_mode & 0o777 == 0o700
     assert (build / "link").readlink() == Path("lib/data")
-    os.utime(build / "horae", (0, 0))
+    os.utime(build / "sh", (0, 0))
     before = files(build)
     assert files(start(pack_shell(tmp_path / "same"))) == before
 
@@ -74,7 +74,7 @@ def test_incomplete_copy_is_completed(binary: Path) -> None:
     names = files(build).keys()
     (build / "lib/data").rename(build / "lib/data.partial")
     (build / "link").unlink()
-    (build / "horae").write_bytes(b"")
+    (build / "sh").write_bytes(b"")
     assert files(start(binary)).keys() == names
     assert (build / "link").read_bytes() == DATA
 

@@ -1,5 +1,6 @@
-"""Tests for the standalone binary, run in an empty directory with no Python on the PATH."""
+"""Tests for the standalone binary, run in an empty directory. Its only variable names the tests' cache."""
 
+import asyncio
 import contextlib
 import json
 import os
@@ -9,6 +10,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sysconfig
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -22,12 +24,12 @@ from executor.supervisor.connection import MODULE as SUPERVISOR
 from node.launcher.cluster import loopback_places
 from node.launcher.ports import PortBlock
 from node.launcher.process import ensure_secret
+from tests.support.cluster.sink import Sink
 from tests.support.horae.pid_namespace import check_node_and_worker_as_init
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
-from tests.support.standalone import pack_shell
+from tests.support.standalone import BINARY, pack_shell
 
-FILE = ROOT / "dist" / "horae"
 NODES = ("n1", "n2", "n3")
 WAIT_S = 40.0
 TICKS = 6
@@ -42,24 +44,16 @@ pytestmark = pytest.mark.dist
 class Binary:
     """A copy of the binary in `folder`, and the processes started from it."""
 
-    def __init__(self, folder: Path, home: Path) -> None:
+    def __init__(self, folder: Path, cache_dir: Path) -> None:
         self.folder = folder
-        self.home = home
+        self.cache_dir = cache_dir
+        self.environment = {"HORAE_CACHE_DIR": str(cache_dir)}
         self.program = folder / "horae"
-        shutil.copy(FILE, self.program)
+        shutil.copy(BINARY, self.program)
         self.ports = PortBlock(2 * len(NODES))
         self.places = loopback_places(folder, NODES, self.ports.ports)
         self.urls = {node: place.url for node, place in self.places.items()}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
-
-    @property
-    def environment(self) -> dict[str, str]:
-        return {
-            "PATH": str(self.folder / "nothing"),
-            "HOME": str(self.home),
-            "TMPDIR": str(self.folder),
-            "HORAE_URL": ",".join(self.urls.values()),
-        }
 
     def start(self, node: str, *more: str) -> None:
         arguments = self.places[node].serve_arguments(self.places.values(), ensure_secret(self.folder / "secret"))
@@ -85,7 +79,7 @@ class Binary:
         """Run a command and return its output."""
         done = subprocess.run(
             [str(self.program), *arguments],
-            env=self.environment,
+            env=self.environment | {"HORAE_URL": ",".join(self.urls.values())},
             cwd=self.folder,
             capture_output=True,
             text=True,
@@ -109,7 +103,7 @@ class Binary:
 
     def processes_left(self) -> dict[int, str]:
         """Return the command lines of all live processes that run this binary, by process ID."""
-        return {pid: line for pid, program, line in processes() if program.is_relative_to(self.home)}
+        return {pid: line for pid, program, line in processes() if program.is_relative_to(self.cache_dir)}
 
     def logs(self) -> str:
         return "".join(f"--- {file.name}\n{file.read_text()[-2000:]}" for file in sorted(self.folder.glob("*.log")))
@@ -122,16 +116,10 @@ class Binary:
         self.processes.clear()
 
 
-@pytest.fixture(scope="module")
-def home(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The home directory of all tests, so that the binary is unpacked only once."""
-    return tmp_path_factory.mktemp("home")
-
-
 @pytest.fixture
-def binary(tmp_path: Path, home: Path) -> Iterator[Binary]:
-    assert FILE.exists(), "make dist"
-    cluster = Binary(tmp_path, home)
+def binary(tmp_path: Path, cache_dir: Path) -> Iterator[Binary]:
+    assert BINARY.exists(), "make dist"
+    cluster = Binary(tmp_path, cache_dir)
     yield cluster
     for process in cluster.processes.values():
         with contextlib.suppress(ProcessLookupError):
@@ -143,30 +131,24 @@ def binary(tmp_path: Path, home: Path) -> Iterator[Binary]:
     cluster.ports.release()
 
 
-def test_the_bundled_parts_of_pyarrow_can_write_and_read_history_files(binary: Binary) -> None:
-    code = """if True:
-        from pathlib import Path
-        import node.archive.parquet.query
-        from node.archive.parquet.columns import table_of
-        from node.archive.parquet.files import merge_files, read_runs, write_tables
-        from statemachine.model.records import Run, RunKind, RunState
-        times = dict(due_ms=0, release_ms=0, created_ms=0)
-        job = dict(job_id="a", job_version=1, team="t", priority=5)
-        run = Run(run_id="000000000000-a", kind=RunKind.SCHEDULED, state=RunState.DEAD, **times, **job)
-        write_tables(Path("a"), [table_of([run])])
-        merge_files([Path("a"), Path("a")], Path("b"))
-        print(list(read_runs(Path("b"))) == [run])
-    """
-    assert binary.horae("-c", code) == "True\n"
-
-
 @pytest.mark.long
-def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> None:
+async def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> None:
+    sink = Sink()
+    await sink.open()
+    try:
+        due_s = await asyncio.to_thread(ticks_through_a_leader_kill, binary, sink.url)
+    finally:
+        await sink.close()
+    assert set(due_s) <= {unix_s(request.due_at) for request in sink.requests}
+
+
+def ticks_through_a_leader_kill(binary: Binary, url: str) -> list[int]:
+    """Call `url` every second while the leader is killed and restarted. Return the due times of the succeeded runs."""
     for node in NODES:
         binary.start(node, "--bootstrap")
     for node in NODES:
         binary.wait_until(f"{node} is ready", lambda node=node: binary.is_ready(node))
-    binary.horae("job", "create", "--name", "beat", "--schedule", "@every 1s", "--noop")
+    binary.horae("job", "create", "--name", "beat", "--schedule", "@every 1s", "--url", url)
     binary.wait_until("the job has run", lambda: len(succeeded(binary)) >= TICKS)
 
     status = json.loads(binary.horae("cluster", "status"))
@@ -206,10 +188,11 @@ def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> N
     binary.horae("run", "cancel", run_id)
     binary.stop()
     binary.wait_until("all processes have exited", lambda: binary.processes_left() == {})
+    return due_s
 
 
 @pytest.mark.parametrize("archived", [False, pytest.param(True, marks=pytest.mark.long)])  # archiving takes 30 s
-def test_node_is_unaffected_when_its_binary_is_replaced(binary: Binary, archived: bool) -> None:
+def test_node_is_unaffected_by_the_users_python_and_by_a_new_binary(binary: Binary, archived: bool) -> None:
     def call(path: str, body: object = None) -> Any:
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(binary.urls["n1"] + path, data, {"Content-Type": "application/json"})
@@ -227,6 +210,7 @@ def test_node_is_unaffected_when_its_binary_is_replaced(binary: Binary, archived
     def worker_sessions() -> int:
         return (binary.folder / "n1.log").read_text().count("connected to member")
 
+    binary.environment |= plant_modules(binary.folder)
     address = f"127.0.0.1:{free_port()}"
     binary.places = {"n1": binary.places["n1"]}
     archiving = ("--archive-after-s", "30", "--archive-wait-s", "1")
@@ -234,10 +218,12 @@ def test_node_is_unaffected_when_its_binary_is_replaced(binary: Binary, archived
     binary.wait_until("the node and its worker are ready", lambda: binary.is_ready("n1") and worker_sessions() == 1)
 
     assert json.loads(binary.horae("cluster", "status"))["leader"] == "n1"
+    assert Path(f"/proc/{binary.processes['n1'].pid}/comm").read_text() == "horae\n"
+    build = Path(f"/proc/{binary.processes['n1'].pid}/exe").readlink().parents[1]
 
     # Overwriting in place is worse than renaming. The new build then finds that the old one started long ago.
     shutil.copyfile(pack_shell(binary.folder / "new"), binary.program)
-    os.utime(Path(f"/proc/{binary.processes['n1'].pid}/exe").readlink().parent, (0, 0))
+    os.utime(build, (0, 0))
     assert binary.horae("-c", "echo new") == "new\n"
 
     for module in (SUPERVISOR, "horae.server.local_workers"):
@@ -254,7 +240,44 @@ def test_node_is_unaffected_when_its_binary_is_replaced(binary: Binary, archived
     for page in ("/ui", "/docs", "/ui/assets/vendor/swagger-ui-dist/swagger-ui-bundle.js", "/openapi.json"):
         assert call(page)
     assert call("/ui/assets/routes.js") == (ROOT / "httpapi/ui/routes.js").read_bytes()
+    check_editor_gets_the_users_environment(binary)
+
+    # The supervisor of a running command outlives its node, and still needs the files.
+    target = {"type": "command", "argv": LONG_COMMAND.split()}
+    job = call("/v1/jobs", {"name": "lasting", "schedule": "@every 365d", "target": target})["job_id"]
+    call(f"/v1/jobs/{job}:run", {})
+    binary.wait_until("the command is running", lambda: any(LONG_COMMAND in line for *_, line in processes()))
     binary.stop()
+    binary.wait_until("only supervisors are left", lambda: pids(SUPERVISOR) == binary.processes_left().keys())
+    shutil.copyfile(binary.folder / "new", binary.program)
+    os.utime(build, (0, 0))
+    binary.horae("-c", "true")
+    assert (build / "libexec/horae").exists()
+    for pid, _, line in processes():
+        if LONG_COMMAND in line:
+            os.kill(pid, signal.SIGKILL)
+
+
+def plant_modules(folder: Path) -> dict[str, str]:
+    """Return variables with which an ordinary Python in `folder` would fail in each way that the binary must not."""
+    user_packages = folder / f".local/lib/python{sysconfig.get_python_version()}/site-packages"
+    user_packages.mkdir(parents=True)
+    for file in (folder / "secrets.py", folder / "node.py", user_packages / "usercustomize.py"):
+        file.write_text("import os; os._exit(9)")
+    return {"HOME": str(folder), "PYTHONPATH": f":{folder}", "PYTHONHOME": "/missing", "PYTHONMALLOC": "unknown"}
+
+
+def check_editor_gets_the_users_environment(binary: Binary) -> None:
+    shutil.copyfile(BINARY, binary.program)
+    editor = binary.folder / "editor"
+    editor.write_text(f'#!/bin/sh\n/bin/cat /proc/$$/environ >"{editor}.environment"\n')
+    editor.chmod(0o755)
+    # In the C locale, Python would add LC_CTYPE.
+    binary.environment |= {"EDITOR": str(editor), "LC_ALL": "C.UTF-8", "LD_LIBRARY_PATH": "/opt/lib"}
+    binary.horae("job", "edit", "command")
+    found = dict(line.split("=", 1) for line in editor.with_suffix(".environment").read_text().split("\0")[:-1])
+    del found["HORAE_URL"]
+    assert found == binary.environment
 
 
 @pytest.mark.long(repeat=True)
@@ -264,28 +287,9 @@ def test_demo_runs_without_python(binary: Binary) -> None:
     binary.wait_until("all processes have exited", lambda: binary.processes_left() == {})
 
 
-async def test_binary_as_process_1_beside_planted_modules(home: Path, tmp_path: Path) -> None:
-    for name in ("secrets", "node", "sitecustomize"):
-        (tmp_path / f"{name}.py").write_text("import os; os._exit(9)")
-    await check_node_and_worker_as_init(
-        tmp_path, ["env", "-iC", str(tmp_path), f"HOME={home}", "PYTHONPATH=:", str(FILE)]
-    )
-
-
-def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:
-    binary.horae("-c", "import obstore.store, node.runner.tracing as traces; traces.sender_to('http://127.0.0.1:1')")
-    binary.horae("-c", "import executor.kubernetes.executor")
-    send = (
-        "import asyncio; from node.alerts.message import Message; from node.alerts.sender import AlertSender\n"
-        "message = Message(title='t', severity='info', incident='i', facts={}, link='l')\n"
-        "for url in 'mailto://127.0.0.1:1?from=a@example.com', 'gotify://127.0.0.1:1/token':\n"
-        "    print(asyncio.run(AlertSender().send(url, message)))"
-    )
-    assert binary.horae("-c", send).count("Connection refused") == 2
-    binary.horae("-c", "from executor.http.auth.aws import _awscrt; _awscrt().auth.AwsCredentials('a', 'b')")
-    assert "Europe/Berlin" in binary.horae("schedule", "preview", "0 2 * * *", "--tz", "Europe/Berlin")
-    assert re.match(r"horae, version \d", binary.horae("--version"))
-    binary.horae("-c", "from chaos.sim.parallel import worker_pool\nwith worker_pool(1) as p: p.submit(int).result()")
+@pytest.mark.long(repeat=True)
+async def test_binary_as_process_1(cache_dir: Path, tmp_path: Path) -> None:
+    await check_node_and_worker_as_init(tmp_path, ["env", "-i", f"HORAE_CACHE_DIR={cache_dir}", str(BINARY)])
 
 
 @pytest.mark.long
@@ -311,6 +315,7 @@ def test_supervisor_receives_readiness_and_watchdog_pings(binary: Binary) -> Non
             received += receiver.recv(4096).decode() + "\n"
 
 
+@pytest.mark.long(repeat=True)
 @pytest.mark.parametrize("started", [1, 2], ids=["node", "raft-process"])
 def test_killing_a_node_as_it_starts_leaves_no_process(binary: Binary, started: int) -> None:
     binary.run(f'exec "$0" dev --data-dir data --http {binary.urls["n1"].removeprefix("http://")}')
@@ -342,11 +347,3 @@ def of_node(binary: Binary, node: str) -> list[str]:
     """Return the command lines of a node's processes, except its supervisor, which outlives it."""
     lines = binary.processes_left().values()
     return [line for line in lines if str(binary.folder / node) in line and SUPERVISOR not in line]
-
-
-@pytest.mark.parametrize("own", [{}, {"LD_LIBRARY_PATH": "/opt/lib"}])
-def test_other_programs_do_not_get_the_bundled_libraries(binary: Binary, own: dict[str, str]) -> None:
-    helper = "import os, ssl; assert '/_internal/libssl' in open('/proc/self/maps').read(); os.system('/usr/bin/env')"
-    node = f"import subprocess, sys; subprocess.check_call([sys.executable, '-c', {helper!r}])"
-    output = subprocess.check_output([binary.program, "-c", node], env=binary.environment | own, text=True)
-    assert dict(re.findall(r"^(LD_\w+|_PYI\w+)=(.*)", output, re.MULTILINE)) == own

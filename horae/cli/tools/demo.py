@@ -6,6 +6,7 @@ import shlex
 import shutil
 import signal
 import sys
+import sysconfig
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
@@ -188,7 +189,7 @@ class Demo:
     def _guide(self) -> list[str]:
         """Return the lines that say what to try. The dashboard's node is not the one that the hint kills."""
         survivor = next(node for node in self._nodes.nodes if node is not self._node_to_kill())
-        programs = Path(sys.executable).parent
+        programs = Path(sysconfig.get_path("scripts"))
         needs_path = shutil.which("horae") is None and (programs / "horae").exists()
         return [
             f"Dashboard: {survivor.place.url}/ui",

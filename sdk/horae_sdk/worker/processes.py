@@ -111,7 +111,7 @@ class ProcessSlot:
         )
         try:
             self._process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-c", program),
+                *(sys.executable, "-Ic" if sys.flags.isolated else "-c", program),
                 stdin=DEVNULL,
                 stdout=sink,
                 stderr=sink,
