@@ -1,11 +1,15 @@
 """Fixtures and pytest-xdist scheduling for all tests."""
 
 import gc
+import importlib
 import os
 import signal
+import sys
+import tempfile
 import threading
 import time
 from collections.abc import Generator, Iterator
+from typing import IO
 
 import pytest
 from hypothesis import settings
@@ -15,12 +19,15 @@ from node.base.isolation import error_counts
 from statemachine.recovery.rollback import Recovery, StepFailed
 from tests.support.docker_engine import running_engine
 from tests.support.paths import ROOT
+from tests.support.ports import free_port
 
 THREAD_EXIT_TIMEOUT_S = 20
 SHARED_POOLS = ("run-log", "store_", "backup-folder_", "dns_")
 """Thread pools that last as long as the process. Their threads inherit the daemon flag of a test's server thread."""
 TIMED = [ROOT / "tests/cluster" / folder for folder in ("failures", "jobs", "security")]
 """The folders with the tests that flood a cluster, and those that assert how soon a run starts."""
+NETWORK_GUARD = ROOT / "tests/support/network"
+NETWORK_REPORT = pytest.StashKey[IO[str]]()
 
 # A quarter of the examples, always the same, and no time limits. `make test-long` runs all of them.
 # To search with new examples, pass --hypothesis-profile=default.
@@ -28,14 +35,31 @@ settings.register_profile("short", settings.get_profile("ci"), max_examples=25)
 settings.load_profile("short")
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
     """Prepare the environment that the tests' subprocesses inherit."""
-    os.environ["PYTHONPATH"] = str(ROOT)  # some of them import tests.support
+    os.environ["PYTHONPATH"] = f"{ROOT}{os.pathsep}{NETWORK_GUARD}"  # some of them import tests.support
+    guard_network(config)
     os.environ["TZ"] = "UTC"  # The CLI prints local times.
     time.tzset()
     os.environ.pop("COLUMNS", None)  # The CLI fits tables to it, and readline exports it to pytest-xdist's workers.
     # A shell ignores SIGINT in background jobs.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def guard_network(config: pytest.Config) -> None:
+    """Install the guard in this process, and point the clients that it cannot see at loopback."""
+    sys.path.append(str(NETWORK_GUARD))
+    guard = importlib.import_module("network_guard")  # Under this name, sitecustomize may have installed it already.
+    report = config.stash[NETWORK_REPORT] = tempfile.NamedTemporaryFile("r", prefix="network-")  # noqa: SIM115
+    config.add_cleanup(report.close)
+    os.environ[guard.REPORT_VARIABLE] = report.name
+    if "ISOLATED_IP" in os.environ:  # scripts/isolate has made a network that leads nowhere.
+        os.environ[guard.OWN_HOSTS_VARIABLE] = ".+"
+    for name in [name for name in os.environ if name.startswith("AWS_") or name.lower().endswith("_proxy")]:
+        del os.environ[name]
+    # By default, obstore calls Amazon's servers, and asks the instance metadata service for credentials.
+    os.environ["AWS_ENDPOINT"] = os.environ["AWS_METADATA_ENDPOINT"] = f"http://127.0.0.1:{free_port()}"
+    os.environ["NPM_CONFIG_UPDATE_NOTIFIER"] = "false"
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m deselects tests and pytest-xdist reads the groups
@@ -99,6 +123,14 @@ def no_contained_errors(request: pytest.FixtureRequest) -> Iterator[None]:
     if request.node.get_closest_marker("cluster") and "tmp_path" in fixtures:
         for log in fixtures["tmp_path"].glob("*.log"):
             assert "internal error in" not in log.read_text(errors="replace"), f"see {log}"
+
+
+@pytest.fixture(autouse=True)
+def no_outside_network(pytestconfig: pytest.Config) -> Iterator[None]:
+    """Fail a test during which any of its Python processes tried to reach another machine or to look up a name."""
+    yield
+    if refused := pytestconfig.stash[NETWORK_REPORT].readlines():
+        pytest.fail("use a server on loopback or a fake resolver:\n" + "".join(dict.fromkeys(refused)), pytrace=False)
 
 
 @pytest.fixture(autouse=True)

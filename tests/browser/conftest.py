@@ -14,6 +14,8 @@ from tests.support.browser.guarded import Guarded, guarded_dashboard
 from tests.support.browser.screen import Screen
 
 FLAGS = ("--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars")
+ONLY_LOOPBACK = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"
+"""Stops Chromium's own background requests. The rules also apply to IP addresses."""
 
 
 @pytest.fixture(scope="session")
@@ -32,7 +34,7 @@ def driver() -> Iterator[Chrome]:
         pytest.skip("needs chromium and chromedriver: make test-tools installs Debian's")
     options = ChromeOptions()
     options.binary_location = chromium
-    for flag in FLAGS:
+    for flag in (*FLAGS, ONLY_LOOPBACK):
         options.add_argument(flag)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
     started = Chrome(options=options, service=Service(chromedriver))

@@ -20,7 +20,6 @@ from tests.support.browser.dev_node import wait_until
 from tests.support.browser.screen import Screen
 from tests.support.browser.shell_session import ShellSession
 from tests.support.manual import CURRENT, LONG_MANUALS, PROMISED, Manual
-from tests.support.paths import ROOT
 
 PAGE = "docs/tutorial.md"
 BLOCKS = re.compile(r"^```sh\n(?P<script>.*?)^```\n(?:```\n(?P<shown>.*?)^```\n)?", re.DOTALL | re.MULTILINE)
@@ -136,7 +135,6 @@ def test_tutorial_runs_as_written(driver: Chrome, tmp_path: Path, manual: Manual
     (tmp_path / "tmp").mkdir()
     environment = os.environ | {
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-        "PYTHONPATH": str(ROOT),
         "TMPDIR": str(tmp_path / "tmp"),
         "NO_COLOR": "1",
     }

@@ -22,7 +22,7 @@ from tests.support.paths import ROOT
 pytestmark = pytest.mark.dist
 
 GIT_URL = f"git+{ROOT.as_uri()}"
-"""pip installs the last commit from it, without uncommitted changes."""
+"""uv installs the last commit from it, without uncommitted changes."""
 DASHBOARD = ROOT / "httpapi/ui"
 ASSETS = "/ui/assets/"
 CONTENT_TYPES = {".css": "text/css", ".js": "text/javascript", ".mjs": "text/javascript", ".svg": "image/svg+xml"}
@@ -38,12 +38,6 @@ def create_venv(folder: Path) -> Path:
     return folder / "venv/bin/python"
 
 
-def pip_install(python: Path, url: str) -> None:
-    """Install as a user would: with pip, and with the newest dependencies instead of the locked ones."""
-    pip = [sys.executable, "-m", "pip", "--python", python]
-    subprocess.run([*pip, "install", "--quiet", url], cwd=python.parent, check=True)
-
-
 def from_wheel(folder: Path) -> Path:
     wheels = list((ROOT / "dist").glob("horae-*.whl"))
     assert len(wheels) == 1, "run `make wheel` first"
@@ -54,7 +48,7 @@ def from_wheel(folder: Path) -> Path:
 
 def from_git_url(folder: Path) -> Path:
     python = create_venv(folder)
-    pip_install(python, GIT_URL)
+    install(python, GIT_URL)
     return python.with_name("horae")
 
 
@@ -141,7 +135,7 @@ def test_node_fires_a_scheduled_call_runs_a_command_and_serves_the_dashboard(hor
 def test_sdk_from_a_git_url_reaches_a_node(node: DevNode, tmp_path: Path) -> None:
     application = tmp_path / "application"
     python = create_venv(application)
-    pip_install(python, f"{GIT_URL}#subdirectory=sdk")
+    install(python, f"{GIT_URL}#subdirectory=sdk")
     job_id = node.create("known")
     program = "import sys, horae_sdk; print(horae_sdk.Client(sys.argv[1]).get_job('known')['job_id'])"
     printed = subprocess.check_output([*isolated(python, application), "-c", program, node.url], text=True)

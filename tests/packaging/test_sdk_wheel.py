@@ -1,6 +1,5 @@
 """The SDK's wheel, installed alone in a new environment."""
 
-import os
 import subprocess
 import sys
 import zipfile
@@ -8,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.packages import install
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.dist
@@ -26,9 +26,7 @@ def wheel() -> Path:
 def venv(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     venv = tmp_path_factory.mktemp("venv")
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
-    pip = [sys.executable, "-m", "pip", "--python", venv / "bin" / "python"]
-    install = [*pip, "install", "--quiet", "--constraint", ROOT / "requirements.lock", wheel]
-    subprocess.run(install, check=True, cwd=venv, env=os.environ | {"PYTHONPATH": ""})
+    install(venv / "bin" / "python", "--compile-bytecode", wheel)
     return venv
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster.previous_release import check_out_previous_release
+from tests.support.packages import UV
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.dist
@@ -91,7 +92,8 @@ def test_wheels_do_not_affect_each_other(wheel: Path, sdk_wheel: Path, tmp_path:
 @pytest.mark.parametrize("order", [1, -1], ids=["server first", "SDK first"])
 def test_upgrade_from_the_previous_wheels(wheel: Path, sdk_wheel: Path, tmp_path: Path, order: int) -> None:
     check_out_previous_release(old := tmp_path / "old")
-    subprocess.run([sys.executable, "-m", "pip", "wheel", "--no-deps", "-w", old, old, old / "sdk"], check=True)
+    for source in (old, old / "sdk"):
+        subprocess.run([*UV, "build", "--wheel", "--out-dir", old, source], check=True)
     environment = Environment(tmp_path / "venv")
     environment.install(*old.glob("*.whl"))
     for new in (wheel, sdk_wheel)[::order]:

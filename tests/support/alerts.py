@@ -15,6 +15,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from aiosmtpd.smtp import SMTP
 
+from executor.http.connection import ConnectFailed
 from executor.http.dialer import Dialer
 from executor.http.egress import EgressRules
 from tests.support.certificates import Authority
@@ -78,7 +79,11 @@ class Services(Dialer):
         """Status, text and headers by host. The default is success."""
 
     async def connect(self, host: str, port: int) -> socket.socket:
-        return await super().connect(*(("127.0.0.1", self.port) if host in HOSTS else (host, port)))
+        if host in HOSTS:
+            return await super().connect("127.0.0.1", self.port)
+        if host == "127.0.0.1":
+            return await super().connect(host, port)
+        raise ConnectFailed(f"cannot resolve {host}: it is not one of the test's hosts")
 
     def bodies(self, host: str) -> list[bytes]:
         return [body for requested, _, body in self.requests if requested == host]

@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 from node.launcher.process import death_signal
+from tests.support.ports import free_port
 
 IMAGE = "horae-test:1"
 START_TIMEOUT_S = 60.0
@@ -67,6 +68,8 @@ def running_engine(folder: Path) -> Iterator[str]:
                 *("-H", f"unix://{path}", "--data-root", str(folder / "data"), "--exec-root", str(folder / "exec")),
                 *("--pidfile", str(folder / "pid")),
             ],
+            # Go sends nothing for loopback to a proxy, so this closed port stops only pulls from other machines.
+            env=os.environ | dict.fromkeys(("HTTP_PROXY", "HTTPS_PROXY"), f"http://127.0.0.1:{free_port()}"),
             stdout=log,
             stderr=log,
             preexec_fn=death_signal(),

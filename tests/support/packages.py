@@ -6,8 +6,11 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
+UV = (sys.executable, "-m", "uv", "--quiet", "--offline")
+"""Uses only the packages that uv cached when `make` created the development environment."""
+
 
 def install(python: Path, *packages: str | Path) -> None:
     """Install packages with the locked versions of their dependencies, which uv links from its cache."""
-    uv = [sys.executable, "-m", "uv", "--quiet", "--system-certs", "pip", "install", "--python", python]
+    uv = [*UV, "pip", "install", "--python", python]
     subprocess.run([*uv, "--constraint", ROOT / "requirements.lock", *packages], check=True)

@@ -17,11 +17,21 @@ EXCLUDED_PATHS = (
     "/v1/jobs:batch",  # Schemathesis cannot generate NDJSON
 )
 CONFIG = ROOT / "tests" / "cluster" / "schemathesis.toml"
+WITHOUT_DNS = """
+from executor.http import dialer
+async def no_such_host(host, port):
+    raise OSError("no such host")
+dialer.system_resolver = no_such_host
+from horae.cli.main import main
+main()
+"""
+"""Entry point of a node that looks up no target. The generated jobs can name any host."""
 
 
 @pytest.mark.long(repeat=True)
 async def test_responses_match_the_openapi_document(tmp_path: Path) -> None:
-    async with LocalCluster(tmp_path, size=1) as cluster:
+    flags, program = ["--deny-egress", "0.0.0.0/0,::/0"], (sys.executable, "-c", WITHOUT_DNS)
+    async with LocalCluster(tmp_path, size=1, flags=flags, program=program) as cluster:
         [url] = cluster.urls.values()
         arguments = [
             *("--config-file", str(CONFIG), "run", f"{url}/openapi.json", "--no-color"),

@@ -9,7 +9,6 @@ import pytest
 
 from node.launcher.ports import PortBlock
 from tests.support.manual import CURRENT, PROMISED, Manual
-from tests.support.paths import ROOT
 
 TIMEOUT_S = 240.0
 
@@ -31,7 +30,7 @@ def run_script(manual: Manual, tmp_path: Path) -> None:
     try:
         ended = subprocess.run(
             ["bash", "-c", script, "policies.sh", str(ports.ports[0])],
-            env={**os.environ, "PATH": path, "PYTHONPATH": str(ROOT), "TMPDIR": str(tmp_path)},
+            env={**os.environ, "PATH": path, "TMPDIR": str(tmp_path)},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,

@@ -22,6 +22,7 @@ from tests.support.cluster.conditions import create, final_runs_of, http_target,
 from tests.support.cluster.replicas import digests_at_one_index
 from tests.support.cluster.sink import Sink
 from tests.support.paths import ROOT
+from tests.support.ports import free_port
 from tests.support.raftlog.small_disk import SmallDisk
 
 RIGHT, WRONG = b"account-1111", b"account-9111"
@@ -138,7 +139,9 @@ async def test_older_directory_and_live_truncation_are_rebuilt(tmp_path: Path) -
 
 async def test_single_node_keeps_its_damaged_database_and_says_what_to_do(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path, size=1) as cluster, Api(cluster.urls) as api:
-        await create(api, "pay", schedule="@every 1000h", target=http_target(f"http://example.com/{RIGHT.decode()}"))
+        await create(
+            api, "pay", schedule="@every 1000h", target=http_target(f"http://127.0.0.1:{free_port()}/{RIGHT.decode()}")
+        )
         await cluster.kill("n1")
         change_account(data_file(cluster, "n1"))
         cluster.start("n1", flags=["--bootstrap"])
@@ -179,7 +182,7 @@ async def test_diverged_replica_is_rebuilt(cluster: LocalCluster, api: Api) -> N
 async def test_random_damage_is_harmless_or_repaired(cluster: LocalCluster, api: Api, seed: int) -> None:
     """Damage a stopped or running node ten times. It must serve only the right values, and never exit."""
     rng = random.Random(seed)
-    target = http_target(f"http://example.com/{RIGHT.decode()}")
+    target = http_target(f"http://127.0.0.1:{free_port()}/{RIGHT.decode()}")
     for number in range(50):
         await create(api, f"job-{number}", schedule="@every 1000h", target=target)
     expected = await api.pages("/v1/jobs?limit=500")

@@ -26,13 +26,19 @@ main()
 """
 """Entry point of a node that keeps starting its claimed runs after its lease has expired."""
 WITHOUT_SYNCS = """
-import lmdb
+import lmdb, network_guard
 open_synced = lmdb.open
 lmdb.open = lambda *arguments, **options: open_synced(*arguments, **options | {"sync": False, "metasync": False})
 """
 """A sitecustomize module, so that it also reaches the Raft process."""
 PAUSED_S = 14.0
 """Longer than an election plus the full session that a new leader grants to every node."""
+
+
+@pytest.fixture(autouse=True)
+def own_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Allow the addresses and the names on the bridge that an isolated run creates."""
+    monkeypatch.setenv("TEST_NETWORK_OWN_HOSTS", r"10\.20[123]\.\d+\.\d+|[\w-]+\.horae\.test")
 
 
 async def run_chaos(plan: LivePlan, root: Path) -> LiveVerdict:

@@ -1,5 +1,6 @@
 """Real nodes with a bug planted in the state machine, and a real node with a damaged index."""
 
+import os
 import shutil
 from pathlib import Path
 
@@ -13,12 +14,12 @@ from statemachine.store.tables import open_environment
 from tests.support.cluster.conditions import create, http_target, until
 from tests.support.cluster.replicas import digests_at_one_index
 from tests.support.cluster.sink import Sink
-from tests.support.paths import ROOT
 from tests.support.planted_bugs import SECRET
 
 pytestmark = pytest.mark.plants_bug
 
 SITECUSTOMIZE = f"""
+import network_guard
 from statemachine.jobs import fire
 SECRET = {SECRET!r}
 original = fire.set_next_due
@@ -34,8 +35,9 @@ fire.set_next_due = broken
 async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sink: Sink) -> None:
     bug = tmp_path / "sitecustomize.py"
     bug.write_text(SITECUSTOMIZE)
+    environment = {"PYTHONPATH": f"{tmp_path}:{os.environ['PYTHONPATH']}"}
     async with (
-        LocalCluster(tmp_path, learners=1, environment={"PYTHONPATH": f"{tmp_path}:{ROOT}"}) as cluster,
+        LocalCluster(tmp_path, learners=1, environment=environment) as cluster,
         Api(cluster.urls) as api,
     ):
         for name in ("broken", "healthy"):

@@ -31,11 +31,13 @@ from tests.support.cluster.upgrades import (
     wait_logged,
 )
 from tests.support.paths import ROOT
+from tests.support.ports import free_port
 
+HOOK = f"http://127.0.0.1:{free_port()}/"
 DAILY = {"schedule": "@daily", "tz": "UTC", "target": {"type": "noop"}}
 NEW_FEATURES = {
     "owner": {"owner": "ann"},
-    "notify.retry_s": {"notify": {"url": "https://example.com/", "retry_s": 2}},
+    "notify.retry_s": {"notify": {"url": HOOK, "retry_s": 2}},
     "after_completion": {"after_completion": "archive"},
     "target": {"target": {"type": "sleep"}},
 }
@@ -55,7 +57,7 @@ async def test_upgrade_runbook(cluster: LocalCluster, api: Api, tmp_path: Path) 
     prepare, wait_ready, confirm_hold, confirm = blocks
     build = make_next_build(tmp_path / "next")
     beat = await create(api, "beat", schedule="@every 1s", target={"type": "noop"}, misfire_grace_s=600)
-    first = await create(api, "first", **DAILY, notify={"url": "https://example.com/"})
+    first = await create(api, "first", **DAILY, notify={"url": HOOK})
     await docs_shell.run(f"set -e\n{prepare}", tmp_path, cluster.urls["n1"])
 
     await restart_on(cluster, "n1", build, wait=False)
@@ -63,7 +65,7 @@ async def test_upgrade_runbook(cluster: LocalCluster, api: Api, tmp_path: Path) 
     assert NEXT_RELEASE in status and f"{VERSION_MIN}-{NEXT_VERSION}" in status
     await check_features_are_off(api, outdated="n2, n3")
     # The new build recognizes a request that the old one served, although it has more fields.
-    retry = {"name": "first", "idempotency_key": "key-first", **DAILY, "notify": {"url": "https://example.com/"}}
+    retry = {"name": "first", "idempotency_key": "key-first", **DAILY, "notify": {"url": HOOK}}
     assert (await api.call("POST", "/v1/jobs", json=retry, node="n1"))["job_id"] == first["job_id"]
     await wait_digests_match(api)
 

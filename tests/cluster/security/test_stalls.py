@@ -1,6 +1,7 @@
 """Busy loops planted in real nodes cost only the team whose input triggers them."""
 
 import asyncio
+import os
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -18,7 +19,6 @@ from node.launcher.cluster import LocalCluster
 from tests.support.certificates import costly_chain
 from tests.support.cluster.conditions import create, http_target, runs_of, until, wait_balanced
 from tests.support.cluster.sink import Sink
-from tests.support.paths import ROOT
 
 START_WITHIN_S = 2.0
 HOOKS = {
@@ -30,6 +30,7 @@ HOOKS = {
 }
 """Each function spins for 30 s if its arguments contain `hog-` and its key."""
 SITECUSTOMIZE = f"""
+import network_guard
 import importlib, sys, time
 
 def plant(marker, module, name):
@@ -192,7 +193,11 @@ async def with_costly_certificates(scene: Scene) -> None:
 @pytest.fixture
 async def scene(tmp_path: Path, sink: Sink) -> AsyncIterator[Scene]:
     (tmp_path / "sitecustomize.py").write_text(SITECUSTOMIZE)
-    options = {"flags": ("--auth", "tokens", "--allow-commands"), "environment": {"PYTHONPATH": f"{tmp_path}:{ROOT}"}}
+    environment = {"PYTHONPATH": f"{tmp_path}:{os.environ['PYTHONPATH']}"}
+    options = {
+        "flags": ("--auth", "tokens", "--allow-commands"),
+        "environment": environment,
+    }
     async with AsyncExitStack() as stack:
         cluster = await stack.enter_async_context(LocalCluster(tmp_path, **options))
         admin_token = cluster_token(cluster.secret_file.read_bytes().strip(), int(time.time()) + 600)

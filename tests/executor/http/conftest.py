@@ -2,6 +2,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.support.executor.dialing import dialed  # noqa: F401
+
 BUGS = (AssertionError, AttributeError, LookupError, NameError, TypeError)
 
 

@@ -208,6 +208,7 @@ async def test_a_prepared_request_equals_one_built_at_the_start(http: HttpExecut
     assert recorder.requests[0][0].headers.getall("Host") == ["a"]
 
 
+@pytest.mark.usefixtures("dialed")
 async def test_concurrent_requests_share_a_lookup_and_skip_unusable_addresses() -> None:
     lookups = []
 

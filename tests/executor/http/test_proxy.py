@@ -94,19 +94,26 @@ async def test_proxy_can_resolve_names_for_a_node_without_dns(proxy: Tinyproxy) 
 
 
 @pytest.mark.parametrize("resolves_names", [False, True])
-async def test_egress_rules_hold_behind_the_proxy(proxy: Tinyproxy, resolves_names: bool) -> None:
-    rules = through(proxy.url, resolves_names=resolves_names, allow_loopback=False, deny=parse_networks("10.0.0.0/8"))
-    for host, address, reason in (
-        ("a.example", "169.254.169.254", "link-local"),
-        ("a.example", "127.0.0.1", "loopback"),
-        ("10.0.0.1", "192.0.2.1", "--deny-egress"),
-        ("[::ffff:10.0.0.1]", "192.0.2.1", "--deny-egress"),
-        ("0x0a000001", "10.0.0.1", "--deny-egress"),
-    ):
-        for scheme in ("http", "https"):
-            outcome, _ = await call(rules, assignment(f"{scheme}://{host}/"), FakeResolver(address))
-            assert reason in str(outcome.detail)
-    assert proxy.requests() == []
+async def test_egress_rules_hold_behind_the_proxy(resolves_names: bool) -> None:
+    """This proxy forwards nothing. A real one would call the denied addresses if the rules failed."""
+
+    async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        requests.append(writer)
+
+    requests: list[asyncio.StreamWriter] = []
+    async with serving_raw(accept) as url:
+        rules = through(url, resolves_names=resolves_names, allow_loopback=False, deny=parse_networks("10.0.0.0/8"))
+        for host, address, reason in (
+            ("a.example", "169.254.169.254", "link-local"),
+            ("a.example", "127.0.0.1", "loopback"),
+            ("10.0.0.1", "192.0.2.1", "--deny-egress"),
+            ("[::ffff:10.0.0.1]", "192.0.2.1", "--deny-egress"),
+            ("0x0a000001", "10.0.0.1", "--deny-egress"),
+        ):
+            for scheme in ("http", "https"):
+                outcome, _ = await call(rules, assignment(f"{scheme}://{host}/"), FakeResolver(address))
+                assert reason in str(outcome.detail)
+    assert requests == []
 
 
 async def test_next_allowed_address_is_tried_and_the_proxy_itself_is_exempt(proxy: Tinyproxy) -> None:

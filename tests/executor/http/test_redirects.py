@@ -219,6 +219,7 @@ async def test_final_response_determines_the_outcome(http: HttpExecutor, here: S
     assert (outcome.kind, outcome.status, outcome.retry_after_s) == (OutcomeKind.FAILED, 503, 7.0)
 
 
+@pytest.mark.usefixtures("dialed")
 @pytest.mark.parametrize(
     ("location", "expected_text"),
     [
@@ -239,6 +240,7 @@ async def test_every_redirect_location_is_validated(
     assert expected_text in (outcome.detail or "")
 
 
+@pytest.mark.usefixtures("dialed")
 async def test_redirect_to_a_name_with_a_blocked_address_is_rejected(here: Server) -> None:
     """The first request goes to an address, and the second to a name that resolves to the metadata service."""
     http = HttpExecutor(resolver=FakeResolver("169.254.169.254"))

@@ -38,6 +38,7 @@ async def test_hanging_lookups_do_not_block_other_hosts(monkeypatch: pytest.Monk
     assert outcome.kind is OutcomeKind.SUCCEEDED
 
 
+@pytest.mark.usefixtures("dialed")
 @pytest.mark.parametrize("outage", ["fails", "hangs"])
 async def test_last_address_is_used_while_dns_is_down(outage: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resolver, "RESOLVE_CACHE_S", 0)

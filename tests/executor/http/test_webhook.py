@@ -57,6 +57,7 @@ async def test_neither_a_dead_receiver_nor_a_wrong_address_raises() -> None:
         assert await webhooks.send("http://[", b"", {}) is not None
 
 
+@pytest.mark.usefixtures("dialed")
 async def test_link_local_receiver_is_blocked() -> None:
     """xxl-job#3375: the scheduler must not be used to call internal addresses."""
     async with sender() as webhooks:

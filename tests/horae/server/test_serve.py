@@ -161,8 +161,10 @@ def test_access_log_records_valid_and_malformed_requests(node: Node) -> None:
         "tz": "UTC",
         "target": {"type": "http", "url": "http://169.254.169.254/"},
     }
-    node.call("POST", "/v1/jobs", body)
-    read_until(process, "method=POST path=/v1/jobs status=201")
+    # A dry run shows that the flag reaches validation, and creates no job that could call the address.
+    tried = node.call("POST", "/v1/changes:validate", {"changes": [{"operation": "create_job", "body": body}]})
+    assert "problem" not in tried["results"][0]
+    read_until(process, "method=POST path=/v1/changes:validate status=200")
     process.send_signal(signal.SIGTERM)
     code, lines = ended(process)
     assert code == 0

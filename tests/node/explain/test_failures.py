@@ -14,6 +14,7 @@ from executor.base.watchdog import STALLED_DETAIL, Stalled
 from statemachine.model.records import Run, RunState
 from statemachine.model.targets import HttpTarget
 from tests.support.certificates import Authority
+from tests.support.executor.dialing import dialed  # noqa: F401
 from tests.support.node.explanations import codes, finding
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.http_sink import Sink
@@ -31,7 +32,14 @@ async def first_failure(live: LiveNode, job_id: str) -> Run:
     return await live.wait_until(failed)
 
 
-async def test_each_kind_of_http_failure_is_told_apart(live: LiveNode, sink: Sink, tmp_path: Path) -> None:
+@pytest.mark.usefixtures("dialed")
+async def test_each_kind_of_http_failure_is_told_apart(
+    live: LiveNode, sink: Sink, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def no_such_host(*arguments: object) -> None:
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+
+    monkeypatch.setattr(socket, "getaddrinfo", no_such_host)
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(*Authority(tmp_path).issue("target"))
     untrusted = TestServer(web.Application())
@@ -40,7 +48,7 @@ async def test_each_kind_of_http_failure_is_told_apart(live: LiveNode, sink: Sin
     cases: list[tuple[str, dict[str, Any]]] = [
         ("dns_error", {"url": "http://nowhere.invalid/"}),
         ("connection_refused", {"url": f"http://127.0.0.1:{free_port()}/"}),
-        ("connection_error", {"url": "http://224.0.0.1/"}),
+        ("connection_error", {"url": "http://192.0.2.1/"}),
         ("tls_error", {"url": str(untrusted.make_url("/"))}),
         ("tls_error", {"url": sink.url.replace("http", "https")}),
         ("http_status", {"url": sink.url}),

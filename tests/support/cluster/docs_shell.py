@@ -5,8 +5,6 @@ import os
 import sys
 from pathlib import Path
 
-from tests.support.paths import ROOT
-
 
 async def run(script: str, folder: Path, url: str, **variables: str) -> str:
     """Run a bash script in `folder` against the node at `url`. Assert that it succeeds, and return its output."""
@@ -19,7 +17,6 @@ async def run(script: str, folder: Path, url: str, **variables: str) -> str:
         env={
             **os.environ,
             "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-            "PYTHONPATH": str(ROOT),
             "HORAE_URL": url,
             "XDG_CONFIG_HOME": str(folder / "config"),
             **variables,

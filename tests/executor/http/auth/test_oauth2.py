@@ -148,6 +148,7 @@ async def test_invalid_token_response_fails(http: HttpExecutor, provider: Provid
     assert provider.authorizations == []
 
 
+@pytest.mark.usefixtures("dialed")
 async def test_token_url_is_under_the_egress_rules(provider: Provider) -> None:
     http = HttpExecutor(resolver=FakeResolver("169.254.169.254"))
     outcome = await run(http, provider.call(token_url="http://login.example/token"))
