@@ -1,4 +1,4 @@
-"""Executor fixtures. Tests run on both asyncio and uvloop, whose errors and transports differ."""
+"""Executor fixtures. Tests run on uvloop, as nodes, workers and supervisors do."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -16,7 +16,7 @@ from tests.support.executor.timeouts import HttpTimeouts, SupervisorClock
 
 
 def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
-    return {"asyncio": asyncio.new_event_loop, "uvloop": uvloop.new_event_loop}
+    return {"uvloop": uvloop.new_event_loop}
 
 
 @pytest.fixture

@@ -78,6 +78,7 @@ async def test_a_stalled_coroutine_runs_its_cleanup(stalls: list[Stall]) -> None
     assert cleaned
 
 
+@pytest.mark.slow
 async def test_steps_between_suspensions_do_not_add_up(stalls: list[Stall]) -> None:
     async def work() -> str:
         for _ in range(10):
@@ -89,6 +90,7 @@ async def test_steps_between_suspensions_do_not_add_up(stalls: list[Stall]) -> N
     assert not stalls
 
 
+@pytest.mark.slow
 async def test_many_short_steps_in_one_iteration_pause_their_tenant(stalls: list[Stall]) -> None:
     for _ in range(100):
         if not watchdog.pause_s("red"):
@@ -130,6 +132,7 @@ async def test_a_cancellation_during_a_pause_is_delivered_before_any_further_ste
     assert task.cancelled() and not steps
 
 
+@pytest.mark.slow
 async def test_stalled_output_is_attributed_to_its_run(stalls: list[Stall]) -> None:
     CURRENT_TEAM.set("red")
     CURRENT_RUN.set("run-1")

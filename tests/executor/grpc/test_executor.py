@@ -27,7 +27,7 @@ from tests.support.executor.proxy import tinyproxy
 from tests.support.executor.servers import Collected, assignment
 from tests.support.ports import free_port
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.slow]
 DESCRIPTORS = descriptor_set(REPORTS, ANY)
 
 
@@ -81,7 +81,6 @@ async def test_long_response_is_logged_with_its_end_and_the_size_of_the_cut(exec
     assert (len(output.data), len(shown["title"]) + output.skipped, shown["rows"]) == (2**20, 2_000_000, 7)
 
 
-@pytest.mark.slow
 async def test_example(tmp_path: Path) -> None:
     async def echo_token(request: Any, context: Any) -> bytes:
         return Report(title=dict(context.invocation_metadata())["authorization"], rows=request.days).SerializeToString()
@@ -216,7 +215,6 @@ async def test_timeout_does_not_kill_a_starting_converter() -> None:
         await executor.close()
 
 
-@pytest.mark.slow
 async def test_tls_verifies_the_name_and_sends_the_client_certificate(executor: GrpcExecutor, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificate, key = authority.issue("client")
@@ -292,7 +290,6 @@ async def test_endless_frames_are_not_read(executor: GrpcExecutor) -> None:
     assert "more than 16 MiB" in outcome.detail
 
 
-@pytest.mark.slow
 async def test_response_that_expands_to_gigabytes_is_not_shown_and_the_call_succeeds(executor: GrpcExecutor) -> None:
     """Each two bytes of the response are an empty message with 2,000 fields."""
     file = FileDescriptorProto.FromString(REPORTS.SerializeToString())
@@ -312,7 +309,6 @@ async def test_response_that_expands_to_gigabytes_is_not_shown_and_the_call_succ
         assert (await attempt(executor, server.address, **fields))[0].detail is None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fields", [{}, {"descriptor_set": DESCRIPTORS}])
 async def test_call_that_never_connected_is_unsent(executor: GrpcExecutor, fields: dict[str, Any]) -> None:
     refused, _ = await attempt(executor, f"127.0.0.1:{free_port()}", **fields)

@@ -96,6 +96,7 @@ async def test_teams_take_turns_when_the_budget_is_spent(monkeypatch: pytest.Mon
     assert order.index(b"other") == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scheme", ["http", "https"])
 @pytest.mark.parametrize("framing", ["length", "chunked", "close"])
 async def test_a_throttled_response_is_complete_although_the_server_has_closed(

@@ -43,6 +43,7 @@ async def call(rules: EgressRules, attempt: Assignment, resolver: Resolver | Non
         await http.close()
 
 
+@pytest.mark.slow
 async def test_https_with_a_client_certificate_is_tunnelled(proxy: Tinyproxy, tmp_path: Path) -> None:
     with mutual_tls_server(tmp_path) as server:
         _, log = await call(through(proxy.url), assignment(server.url, tls=server.tls("alice")))

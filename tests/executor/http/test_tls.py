@@ -20,6 +20,8 @@ from tests.support.executor.mutual_tls import MutualTlsServer, mutual_tls_server
 from tests.support.executor.servers import Recorder, assignment, run, run_as, self_signed, serving
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MutualTlsServer]:

@@ -16,6 +16,7 @@ from tests.support.scripted_http import OK, scripted
 CA, NAME = {"certificate-authority": "authority.pem"}, {"tls-server-name": "api.test"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cluster", "connects"),
     [

@@ -56,6 +56,7 @@ async def test_command_gets_a_clean_environment_with_attempt_variables(
     }
 
 
+@pytest.mark.slow
 async def test_job_can_set_path_and_working_directory(
     command: InProcessExecutor, output: RecordedOutput, tmp_path: Path
 ) -> None:
@@ -83,17 +84,20 @@ async def test_stdin_is_passed_whether_or_not_it_is_read(command: InProcessExecu
     assert output.data == text.encode()
 
 
+@pytest.mark.slow
 async def test_command_has_default_signal_handling(command: InProcessExecutor, output: RecordedOutput) -> None:
     await command.run(attempt("grep", "-E", "^Sig(Blk|Ign)", "/proc/self/status"), output)
     blocked, ignored = (int(mask, 16) for mask in output.data.split()[1::2])
     assert (blocked, ignored & 0x7FFFFFFF) == (0, 0)
 
 
+@pytest.mark.slow
 async def test_command_runs_without_a_shell(command: InProcessExecutor, output: RecordedOutput) -> None:
     await command.run(attempt("echo", "$HOME; *", "`id`"), output)
     assert output.data == b"$HOME; * `id`\n"
 
 
+@pytest.mark.slow
 async def test_command_inherits_no_file_descriptors(command: InProcessExecutor, output: RecordedOutput) -> None:
     await command.run(attempt("ls", "-l", "/proc/self/fd"), output)
     ends = [line.split(b" -> ")[1] for line in output.data.splitlines() if b" -> " in line]
@@ -206,6 +210,7 @@ async def test_descriptor_exhaustion_fails_the_attempt_without_leaks(
     assert marked(lambda found: found["HORAE_MARK"] == command.mark) == []
 
 
+@pytest.mark.slow
 async def test_detail_contains_no_environment_value(command: InProcessExecutor, output: RecordedOutput) -> None:
     for assigned in (attempt("nothing", env={"KEY": "s3cret"}), shell("exit 1", env={"KEY": "s3cret"})):
         assert "s3cret" not in repr(await command.run(assigned, output))
@@ -231,6 +236,7 @@ async def test_output_that_fits_a_run_log_is_copied_completely(
     assert max(map(len, output.pieces)) <= READ_BYTES
 
 
+@pytest.mark.slow
 async def test_endless_output_does_not_monopolize_the_event_loop(
     command: InProcessExecutor, clock: SupervisorClock
 ) -> None:

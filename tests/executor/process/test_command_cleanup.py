@@ -245,7 +245,6 @@ async def test_limits_apply_from_the_first_instruction(command: InProcessExecuto
     assert output.data.split() == [b"262144", b"9", b"32"]
 
 
-@pytest.mark.asyncio(loop_factories=["uvloop"])
 async def test_exceeded_cpu_limit_is_named(command: InProcessExecutor, output: RecordedOutput) -> None:
     outcome = await command.run(shell("while :; do :; done", cpu_s=1), output)
     assert outcome == Outcome(kind=OutcomeKind.FAILED, status=152, detail="killed by SIGXCPU (cpu_s exceeded)")

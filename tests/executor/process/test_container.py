@@ -15,7 +15,7 @@ from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
 from tests.support.executor.timeouts import SupervisorClock
 
-pytestmark = [pytest.mark.asyncio(loop_factories=["uvloop"]), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

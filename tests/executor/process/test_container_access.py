@@ -19,7 +19,7 @@ from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
 from tests.support.executor.private_registry import PASSWORD, USER, private_image
 
-pytestmark = [pytest.mark.asyncio(loop_factories=["uvloop"]), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
 
 

@@ -16,7 +16,7 @@ from tests.support.executor.outputs import RecordedOutput
 from tests.support.executor.timeouts import SupervisorClock
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.asyncio(loop_factories=["uvloop"]), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
 
 

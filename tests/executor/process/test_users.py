@@ -52,11 +52,13 @@ def test_teams_that_may_use_a_user(allowed: str, user: str, teams: list[str]) ->
     assert [team for team in ("red", "blue") if is_allowed(user, team, parse_users(allowed), own)] == teams
 
 
+@pytest.mark.slow
 async def test_own_user_needs_no_allow_list(command: InProcessExecutor, output: RecordedOutput) -> None:
     await command.run(attempt("id", "-u", user=OWN.name), output)
     assert int(output.data) == OWN.uid
 
 
+@pytest.mark.slow
 async def test_own_user_can_be_reserved_for_a_team(output: RecordedOutput, tmp_path: Path) -> None:
     settings = Settings(owner=owner(tmp_path), users=parse_users(f"{OWN.name}@ops"))
     async with InProcessExecutor(settings) as command:
@@ -76,6 +78,7 @@ async def test_unusable_user_fails_the_attempt(
     assert reason in (outcome.detail or "")
 
 
+@pytest.mark.slow
 @needs_root
 async def test_command_has_only_the_users_identity(
     switching: InProcessExecutor, output: RecordedOutput, monkeypatch: pytest.MonkeyPatch
@@ -90,6 +93,7 @@ async def test_command_has_only_the_users_identity(
     ]
 
 
+@pytest.mark.slow
 @needs_root
 async def test_user_cannot_reach_the_node(switching: InProcessExecutor, output: RecordedOutput, tmp_path: Path) -> None:
     (tmp_path / "data").mkdir(mode=0o700)
@@ -100,6 +104,7 @@ async def test_user_cannot_reach_the_node(switching: InProcessExecutor, output: 
     assert (await switching.run(shell(line, user="daemon"), output)).kind == OutcomeKind.SUCCEEDED
 
 
+@pytest.mark.slow
 @needs_root
 async def test_timeout_kills_a_child_under_su(
     command: InProcessExecutor, output: RecordedOutput, clock: SupervisorClock
@@ -119,7 +124,6 @@ def test_node_without_capabilities_explains_what_it_needs() -> None:
 
 @needs_root
 @pytest.mark.slow
-@pytest.mark.asyncio(loop_factories=["uvloop"])
 async def test_example(tmp_path: Path) -> None:
     executors = build_executors(allow_commands=True, users=parse_users("daemon"), owner=Owner.of(tmp_path, "n1"))
     with TemporaryDirectory() as public:

@@ -33,6 +33,7 @@ def has_supervisor(settings: Settings) -> bool:
     return False
 
 
+@pytest.mark.slow
 async def test_supervisor_exits_if_its_node_fails_right_after_starting_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,5 +1,7 @@
 """The memory that the output of a supervisor's or a worker's attempts takes."""
 
+import pytest
+
 from executor.base.output_limits import MIB, SHARED_HEAD_BYTES, OutputLimits
 from executor.supervisor.output_buffer import OutputBuffer
 
@@ -11,6 +13,7 @@ def filled(limits: OutputLimits) -> OutputBuffer:
     return buffer
 
 
+@pytest.mark.slow
 def test_attempts_share_the_memory_beyond_their_first_mib() -> None:
     limits = OutputLimits()
     buffers = [filled(limits) for _ in range(20)]

@@ -24,7 +24,7 @@ from tests.support.executor import containers
 from tests.support.executor.commands import is_gone, marked, owner, pids_in, shell, supervisor_pid, until
 from tests.support.executor.outputs import RecordedOutput
 
-pytestmark = [pytest.mark.asyncio(loop_factories=["uvloop"]), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 RUN_ID = shell("").run_id
 IGNORES_SIGTERM = "trap 'echo term' TERM; echo $$ up; while :; do sleep 600 & wait; done"
