@@ -9,6 +9,7 @@ from typing import Any
 import click
 import pytest
 
+from horae.cli.commands.serve import serve
 from horae.cli.main import main
 from tests.support.changelog import require_step
 from tests.support.horae.commands import commands, parse_command_line
@@ -46,22 +47,22 @@ def invocations(line: str) -> Iterator[list[str]]:
             part.append(word)
 
 
-@pytest.fixture(autouse=True)
-def _stub_example_files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+@pytest.fixture(autouse=True, scope="module")
+def _stub_example_files(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Stub out the files, directories and contexts that examples refer to."""
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    for variable in ("HORAE_URL", "HORAE_CONTEXT"):
-        monkeypatch.delenv(variable, raising=False)
-    (tmp_path / "horae").mkdir()
+    config = tmp_path_factory.mktemp("config")
+    (config / "horae").mkdir()
     servers = 'servers = ["http://127.0.0.1:1"]\n'
-    (tmp_path / "horae" / "contexts.toml").write_text(f"[contexts.prod]\n{servers}[contexts.dev]\n{servers}")
-    monkeypatch.setattr(click.File, "convert", lambda self, value, parameter, context: value)
-    monkeypatch.setattr(click.Path, "convert", lambda self, value, parameter, context: Path(value))
-    from horae.cli.commands.serve import serve
-
-    for option in serve.params:
-        if option.name == "config":
-            monkeypatch.setattr(option, "callback", lambda context, parameter, value: _least(context, value))
+    (config / "horae" / "contexts.toml").write_text(f"[contexts.prod]\n{servers}[contexts.dev]\n{servers}")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_CONFIG_HOME", str(config))
+        for variable in ("HORAE_URL", "HORAE_CONTEXT"):
+            patch.delenv(variable, raising=False)
+        patch.setattr(click.File, "convert", lambda self, value, parameter, context: value)
+        patch.setattr(click.Path, "convert", lambda self, value, parameter, context: Path(value))
+        [option] = [option for option in serve.params if option.name == "config"]
+        patch.setattr(option, "callback", lambda context, parameter, value: _least(context, value))
+        yield
 
 
 def _least(context: click.Context, value: Any) -> Any:

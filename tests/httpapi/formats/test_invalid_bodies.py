@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from httpapi.framework.parsing import BODY_BYTES_MAX, NESTING_MAX
@@ -16,13 +17,13 @@ from tests.support.httpapi.problems import JSON, problem_of
 
 
 @pytest.mark.parametrize("text", [b"", b"{", b"nope", b'{"name": "\xff"}', b"[" * 200_000, b'"\\ud800"', b"NaN"])
-async def test_invalid_json_is_malformed(api: TestClient, text: bytes) -> None:
-    await problem_of(await api.post("/v1/jobs", data=text, headers=JSON), 400)
+async def test_invalid_json_is_malformed(empty_api: ClientSession, text: bytes) -> None:
+    await problem_of(await empty_api.post("/v1/jobs", data=text, headers=JSON), 400)
 
 
 @pytest.mark.parametrize("text", [b"[]", b"3", b"null", b'"x"'])
-async def test_body_that_is_not_an_object_is_rejected(api: TestClient, text: bytes) -> None:
-    await problem_of(await api.post("/v1/jobs", data=text, headers=JSON), 422)
+async def test_body_that_is_not_an_object_is_rejected(empty_api: ClientSession, text: bytes) -> None:
+    await problem_of(await empty_api.post("/v1/jobs", data=text, headers=JSON), 422)
 
 
 async def test_nesting_depth_is_limited(api: TestClient) -> None:
@@ -44,9 +45,9 @@ async def test_nesting_depth_is_limited(api: TestClient) -> None:
         ('"labels": {"a": "x", "\\u0061": "y"}', "a"),
     ],
 )
-async def test_duplicate_key_is_rejected(api: TestClient, more: str, key: str) -> None:
+async def test_duplicate_key_is_rejected(empty_api: ClientSession, more: str, key: str) -> None:
     text = json.dumps(JOB).replace("{", "{" + more + ", ", 1)
-    body = await problem_of(await api.post("/v1/jobs", data=text, headers=JSON), 400)
+    body = await problem_of(await empty_api.post("/v1/jobs", data=text, headers=JSON), 400)
     assert repr(key) in body["detail"]
 
 
@@ -57,14 +58,14 @@ async def test_number_beyond_the_float_range_is_rejected(api: TestClient) -> Non
 
 @pytest.mark.parametrize("field", ["timeout_s", "max_retries", "priority", "jitter_s"])
 @pytest.mark.parametrize("digits", [400, 5000])
-async def test_huge_integer_is_rejected(api: TestClient, field: str, digits: int) -> None:
+async def test_huge_integer_is_rejected(empty_api: ClientSession, field: str, digits: int) -> None:
     text = json.dumps(JOB).replace("{", f'{{"{field}": 1{"0" * digits}, ', 1)
-    assert (await api.post("/v1/jobs", data=text, headers=JSON)).status in (400, 422)
+    assert (await empty_api.post("/v1/jobs", data=text, headers=JSON)).status in (400, 422)
 
 
 @pytest.mark.parametrize("kind", ["text/plain", "application/x-www-form-urlencoded", "application/xml", "*/*"])
-async def test_other_content_type_is_rejected(api: TestClient, kind: str) -> None:
-    response = await api.post("/v1/jobs", data=json.dumps(JOB), headers={"Content-Type": kind})
+async def test_other_content_type_is_rejected(empty_api: ClientSession, kind: str) -> None:
+    response = await empty_api.post("/v1/jobs", data=json.dumps(JOB), headers={"Content-Type": kind})
     assert "application/json" in (await problem_of(response, 415))["detail"]
 
 
@@ -140,6 +141,6 @@ async def test_byte_order_mark_is_ignored(api: TestClient) -> None:
 
 
 @pytest.mark.parametrize(("encoding", "cause"), [("utf-16", "UTF-16"), ("utf-32-be", "UTF-32"), ("cp1252", "UTF-8")])
-async def test_other_encoding_is_named(api: TestClient, encoding: str, cause: str) -> None:
+async def test_other_encoding_is_named(empty_api: ClientSession, encoding: str, cause: str) -> None:
     data = json.dumps(JOB | {"description": "Müller"}, ensure_ascii=False).encode(encoding)
-    assert cause in (await problem_of(await api.post("/v1/jobs", data=data, headers=JSON), 400))["detail"]
+    assert cause in (await problem_of(await empty_api.post("/v1/jobs", data=data, headers=JSON), 400))["detail"]

@@ -6,6 +6,7 @@ import logging
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from executor.registry import REGISTRY
@@ -83,21 +84,21 @@ BAD_FIELDS = [
 
 
 @pytest.mark.parametrize(("change", "path", "hint"), BAD_FIELDS)
-async def test_invalid_field_is_named(api: TestClient, change: dict[str, Any], path: str, hint: str) -> None:
-    body = await problem_of(await api.post("/v1/jobs", json=JOB | change), 422)
+async def test_invalid_field_is_named(empty_api: ClientSession, change: dict[str, Any], path: str, hint: str) -> None:
+    body = await problem_of(await empty_api.post("/v1/jobs", json=JOB | change), 422)
     assert body["outcome"] == "definite"
     found = {error["path"]: error["message"] for error in body["errors"]}
     assert path in found
     assert hint in found[path]
-    assert (await (await api.get("/v1/jobs")).json())["items"] == []
+    assert (await (await empty_api.get("/v1/jobs")).json())["items"] == []
 
 
 @pytest.mark.parametrize(
     "path",
     ["jobs?", "runs?state=dead&", "upcoming?", "events?", "audit?", "tokens?", "secrets?", "secrets/a?"],
 )
-async def test_invalid_team_filter_is_rejected(api: TestClient, path: str) -> None:
-    body = await problem_of(await api.get(f"/v1/{path}team=bill%20ing"), 400)
+async def test_invalid_team_filter_is_rejected(empty_api: ClientSession, path: str) -> None:
+    body = await problem_of(await empty_api.get(f"/v1/{path}team=bill%20ing"), 400)
     assert [error["path"] for error in body["errors"]] == ["team"]
 
 
@@ -165,8 +166,8 @@ BAD_QUERIES = [
 
 
 @pytest.mark.parametrize(("path", "parameter"), BAD_QUERIES)
-async def test_invalid_query_parameter_is_named(api: TestClient, path: str, parameter: str) -> None:
-    body = await problem_of(await api.get(path), 400)
+async def test_invalid_query_parameter_is_named(empty_api: ClientSession, path: str, parameter: str) -> None:
+    body = await problem_of(await empty_api.get(path), 400)
     assert [error["path"] for error in body["errors"]] == [parameter]
 
 
@@ -177,8 +178,8 @@ async def test_write_rejects_query_parameters(api: TestClient) -> None:
 @pytest.mark.parametrize(
     "path", ["/jobs", "/v1", "/v1/jobs/", "/v1/job", "/v1/jobs/a:fly", "/v1/jobs/a/runs/b", "/v2/jobs"]
 )
-async def test_unknown_path_returns_404(api: TestClient, path: str) -> None:
-    await problem_of(await api.get(path), 404)
+async def test_unknown_path_returns_404(empty_api: ClientSession, path: str) -> None:
+    await problem_of(await empty_api.get(path), 404)
 
 
 @pytest.mark.parametrize(
@@ -193,8 +194,10 @@ async def test_unknown_path_returns_404(api: TestClient, path: str) -> None:
         ("PATCH", "/metrics", "GET, HEAD"),
     ],
 )
-async def test_wrong_method_returns_405_with_allow(api: TestClient, method: str, path: str, allow: str) -> None:
-    response = await api.request(method, path)
+async def test_wrong_method_returns_405_with_allow(
+    empty_api: ClientSession, method: str, path: str, allow: str
+) -> None:
+    response = await empty_api.request(method, path)
     await problem_of(response, 405)
     assert response.headers["Allow"] == allow
 

@@ -4,7 +4,7 @@ import re
 from typing import Any
 
 import pytest
-from aiohttp.test_utils import TestClient
+from aiohttp import ClientSession
 
 from tests.support.httpapi.backend import JOB
 from tests.support.httpapi.problems import assert_field_error, problem_of
@@ -28,16 +28,16 @@ CONTAINER = {"type": "container", "image": "x"}
     ],
 )
 async def test_misspelt_field_or_value_gets_a_suggestion(
-    api: TestClient, changes: dict[str, Any], path: str, values: tuple[str, ...]
+    empty_api: ClientSession, changes: dict[str, Any], path: str, values: tuple[str, ...]
 ) -> None:
     """The message lists the valid values and quotes the suggested one."""
-    problem = await problem_of(await api.post("/v1/jobs", json=JOB | changes), 422)
+    problem = await problem_of(await empty_api.post("/v1/jobs", json=JOB | changes), 422)
     assert_field_error(problem, path, *values)
 
 
 @pytest.mark.parametrize(
     ("path", "suggestion"), [("/v1/job", "/v1/jobs"), ("/v1/clusters", "/v1/cluster"), ("/nowhere/at/all", "/docs")]
 )
-async def test_unknown_path_gets_a_suggestion(api: TestClient, path: str, suggestion: str) -> None:
-    problem = await problem_of(await api.get(path), 404)
+async def test_unknown_path_gets_a_suggestion(empty_api: ClientSession, path: str, suggestion: str) -> None:
+    problem = await problem_of(await empty_api.get(path), 404)
     assert re.findall(r"/[\w/]+", problem["detail"]) == [path, suggestion]

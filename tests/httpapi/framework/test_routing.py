@@ -6,6 +6,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
+from httpapi.app import build_app
 from httpapi.framework import scopes
 from httpapi.framework.routing import Routes
 from tests.support.httpapi.backend import Backend
@@ -30,7 +31,7 @@ async def test_route_added_directly_to_the_application_is_forbidden(backend: Bac
     async def handler(request: web.Request) -> web.Response:
         return web.Response()
 
-    app = backend.app()
+    app = build_app(backend.service)
     app.router.add_get("/v1/test", handler)
     async with TestClient(TestServer(app)) as api:
         assert (await api.get("/v1/test")).status == 403

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from horae_sdk import AsyncClient, Refused
@@ -59,8 +60,8 @@ async def test_calendar_cannot_be_deleted_while_a_job_uses_it(api: TestClient) -
         ({"days": [], "zone": "UTC"}, "zone"),
     ],
 )
-async def test_invalid_calendar_is_rejected(api: TestClient, body: dict[str, Any], path: str) -> None:
-    response = await api.put("/v1/calendars/x", json=body)
+async def test_invalid_calendar_is_rejected(empty_api: ClientSession, body: dict[str, Any], path: str) -> None:
+    response = await empty_api.put("/v1/calendars/x", json=body)
     assert (response.status, [error["path"] for error in (await response.json())["errors"]]) == (422, [path])
 
 

@@ -4,6 +4,7 @@ import asyncio
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from node.policy.resources import GroupRequest
@@ -70,6 +71,6 @@ async def test_an_unknown_group_is_not_found(api: TestClient, name: str) -> None
         ("mail", {"max_per_second": 1}, "max_per_second"),
     ],
 )
-async def test_an_invalid_field_is_named(api: TestClient, name: str, body: Any, path: str) -> None:
-    response = await api.put(f"/v1/groups/{name}", json=body)
+async def test_an_invalid_field_is_named(empty_api: ClientSession, name: str, body: Any, path: str) -> None:
+    response = await empty_api.put(f"/v1/groups/{name}", json=body)
     assert (response.status, [error["path"] for error in (await response.json())["errors"]]) == (422, [path])

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from tests.support.httpapi.backend import Backend
@@ -63,9 +64,9 @@ async def test_secret_changes_honour_if_match(api: TestClient) -> None:
     ],
 )
 async def test_invalid_secret_names_the_field_without_echoing_the_value(
-    api: TestClient, name: str, body: dict[str, Any], path: str
+    empty_api: ClientSession, name: str, body: dict[str, Any], path: str
 ) -> None:
-    response = await put(api, name, **body)
+    response = await put(empty_api, name, **body)
     assert response.status == 422
     assert [error["path"] for error in (await response.json())["errors"]] == [path]
     assert "hunter2" not in await response.text()

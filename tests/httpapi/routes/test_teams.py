@@ -4,6 +4,7 @@ import json
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from horae_sdk import AsyncClient, Refused
@@ -94,8 +95,8 @@ async def test_max_jobs_rejects_new_jobs_but_not_idempotent_repeats(api: TestCli
         ({"notify": {"urls": "http://a"}}, "notify.urls"),
     ],
 )
-async def test_invalid_setting_names_the_field(api: TestClient, settings: Any, path: str) -> None:
-    response = await put(api, settings)
+async def test_invalid_setting_names_the_field(empty_api: ClientSession, settings: Any, path: str) -> None:
+    response = await put(empty_api, settings)
     assert (response.status, (await response.json())["errors"][0]["path"]) == (422, path)
 
 

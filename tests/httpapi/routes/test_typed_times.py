@@ -1,6 +1,7 @@
 """GET /v1/times:parse never guesses."""
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 BERLIN = "Europe/Berlin"
@@ -41,8 +42,8 @@ async def test_one_instant(api: TestClient, text: str, tz: str, at: str) -> None
         ("2027-01-31", "Mars/Olympus", "tz", "time zone"),
     ],
 )
-async def test_anything_else_is_refused(api: TestClient, text: str, tz: str, path: str, cause: str) -> None:
-    response = await api.get("/v1/times:parse", params={"text": text, "tz": tz})
+async def test_anything_else_is_refused(empty_api: ClientSession, text: str, tz: str, path: str, cause: str) -> None:
+    response = await empty_api.get("/v1/times:parse", params={"text": text, "tz": tz})
     [error] = (await response.json())["errors"]
     assert (response.status, error["path"]) == (422, path)
     assert cause in error["message"]

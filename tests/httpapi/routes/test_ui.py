@@ -34,18 +34,18 @@ class Page(html.parser.HTMLParser):
             self.sources.append(values.get("src") or values.get("href") or "")
 
 
-@pytest.mark.parametrize("path", [*PAGE_PATHS, "/docs"])
-async def test_every_dashboard_path_serves_the_page(api: TestClient, path: str) -> None:
-    response = await api.get(path.format(job_id="01JD", run_id="0193f2-01JD"))
-    assert (response.status, response.content_type) == (200, "text/html")
-    policy = response.headers["Content-Security-Policy"]
-    assert "default-src 'none'" in policy
-    assert "script-src 'self'" in policy
-    assert "require-trusted-types-for 'script'" in policy
-    assert "unsafe" not in policy
+async def test_every_dashboard_path_serves_the_page(api: TestClient) -> None:
     page = Page()
-    page.feed(await response.text())
-    for source in page.sources:
+    for path in (*PAGE_PATHS, "/docs"):
+        response = await api.get(path.format(job_id="01JD", run_id="0193f2-01JD"))
+        assert (response.status, response.content_type) == (200, "text/html"), path
+        policy = response.headers["Content-Security-Policy"]
+        assert "default-src 'none'" in policy
+        assert "script-src 'self'" in policy
+        assert "require-trusted-types-for 'script'" in policy
+        assert "unsafe" not in policy
+        page.feed(await response.text())
+    for source in set(page.sources):
         assert (await api.get(source)).status == 200, source
 
 

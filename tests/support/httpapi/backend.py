@@ -9,7 +9,7 @@ import random
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, contextmanager
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -19,7 +19,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from executor.http.webhook import WebhookSender
-from httpapi.app import build_app
+from httpapi.app import ROUTE_TABLES, build_app
 from httpapi.formats.decode import build
 from httpapi.framework.forwarding import Peers
 from node.archive.folder import ArchiveFolder
@@ -58,6 +58,16 @@ JOB: dict[str, Any] = {"name": "beat", "schedule": "@every 5s", "target": {"type
 CLUSTER_SECRET = b"s" * 32
 EXECUTORS = ("http", "noop")
 """The session reports these executors as down, so that runs stay queued until a test claims them."""
+
+
+@cache
+def _shared_router() -> web.UrlDispatcher:
+    """Return the API's routes. They hold no state, and building them would be a third of each test's set-up."""
+    router = web.UrlDispatcher()
+    for table in ROUTE_TABLES:
+        router.add_routes(table)
+    router.freeze()
+    return router
 
 
 class ManualClock:
@@ -151,8 +161,11 @@ class Backend:
         self.open_session(config.http)
 
     def app(self, **options: Any) -> web.Application:
-        """Build the HTTP application. The options are those of `build_app`."""
-        return build_app(self.service, node=self.name, **options)
+        """Build the HTTP application. The options are those of `build_app`. No route can be added to it."""
+        with patch("httpapi.app.ROUTE_TABLES", ()):
+            app = build_app(self.service, node=self.name, **options)
+        app._router = _shared_router()
+        return app
 
     def use_keyring(self, keyring: Keyring) -> None:
         """Change this node's keys, as if its cluster secret file had been replaced."""

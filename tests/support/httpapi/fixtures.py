@@ -6,11 +6,13 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient, TestServer
 
 from horae_sdk import AsyncClient
 from tests.support.httpapi.backend import JOB, Backend, open_backend
 from tests.support.httpapi.openapi_check import with_openapi_check
+from tests.support.httpapi.threaded import Server, serve_in_thread
 
 EXAMPLE_JOB: dict[str, Any] = {
     "name": "nightly-report",
@@ -47,6 +49,21 @@ async def api(backend: Backend) -> AsyncIterator[TestClient]:
     """An HTTP client of the `backend` fixture."""
     async with serve(backend) as client:
         yield client
+
+
+@pytest.fixture(scope="module")
+def empty_node() -> Iterator[Server]:
+    with serve_in_thread(lambda backend: with_openapi_check(backend.app(requests_per_s=0))) as server:
+        yield server
+
+
+@pytest.fixture
+async def empty_api(empty_node: Server) -> AsyncIterator[ClientSession]:
+    """A cheaper `api` for reads and refused requests. A module shares its node, so the test fails if it writes."""
+    index = empty_node.backend.log.shared.index
+    async with ClientSession(empty_node.address) as client:
+        yield client
+    assert empty_node.backend.log.shared.index == index, "the test wrote to the log"
 
 
 @pytest.fixture

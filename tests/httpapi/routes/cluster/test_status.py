@@ -3,6 +3,7 @@
 from contextvars import ContextVar
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from node.interface.access import Caller
@@ -69,8 +70,8 @@ async def test_preview_uses_the_schedule_of_a_job(api: TestClient) -> None:
     ("query", "path"),
     [("schedule=nonsense", "schedule"), ("schedule=0+2+*+*+*&tz=Mars/Olympus", "tz")],
 )
-async def test_invalid_preview_names_the_field(api: TestClient, query: str, path: str) -> None:
-    response = await api.get(f"/v1/schedules:preview?{query}")
+async def test_invalid_preview_names_the_field(empty_api: ClientSession, query: str, path: str) -> None:
+    response = await empty_api.get(f"/v1/schedules:preview?{query}")
     assert response.status == 422
     assert (await response.json())["errors"][0]["path"].startswith(path)
 

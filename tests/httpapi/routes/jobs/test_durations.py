@@ -4,6 +4,7 @@ import json
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient, TestServer
 
 from httpapi.formats.decode import with_durations
@@ -63,23 +64,23 @@ async def test_retried_patch_does_not_move_the_job_again(api: TestClient, backen
 
 
 @pytest.mark.parametrize("other", [{"schedule": "@every 1h"}, {"run_at": "2030-01-01T00:00:00Z"}])
-async def test_run_in_excludes_other_times(api: TestClient, other: dict[str, str]) -> None:
-    assert list(await errors(api, ONCE | other)) == ["run_in"]
+async def test_run_in_excludes_other_times(empty_api: ClientSession, other: dict[str, str]) -> None:
+    assert list(await errors(empty_api, ONCE | other)) == ["run_in"]
 
 
 @pytest.mark.parametrize(
     "value", ["3 days", "1mo", "-1s", "1e999", "", "9" * 1000, True, ["1s"]], ids=lambda v: str(v)[:8]
 )
-async def test_invalid_duration_names_the_field_and_the_form(api: TestClient, value: Any) -> None:
+async def test_invalid_duration_names_the_field_and_the_form(empty_api: ClientSession, value: Any) -> None:
     target = {"type": "http", "url": "https://a.example/", "heartbeat_s": value}
-    found = await errors(api, ONCE | {"run_in": value, "target": target, "keep_days": value, "timeout_s": "5m"})
+    found = await errors(empty_api, ONCE | {"run_in": value, "target": target, "keep_days": value, "timeout_s": "5m"})
     assert found.keys() == {"run_in", "target.heartbeat_s", "keep_days"}
     assert all("1h30m" in message for message in found.values())
 
 
 @pytest.mark.parametrize("value", [-1, 1e300, "999999999999999999w"])
-async def test_delay_out_of_range(api: TestClient, value: Any) -> None:
-    assert list(await errors(api, ONCE | {"run_in": value})) == ["run_in"]
+async def test_delay_out_of_range(empty_api: ClientSession, value: Any) -> None:
+    assert list(await errors(empty_api, ONCE | {"run_in": value})) == ["run_in"]
 
 
 async def test_integer_duration_must_be_whole(api: TestClient) -> None:

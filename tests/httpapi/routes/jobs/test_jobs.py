@@ -1,6 +1,7 @@
 """Creating, reading, running and deleting jobs."""
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from tests.support.httpapi.backend import JOB, Backend
@@ -57,8 +58,8 @@ async def test_key_header_and_key_field_must_match(api: TestClient) -> None:
 
 
 @pytest.mark.parametrize("key", ["", " a", "a ", "ä", "a\nb", "x" * 256])
-async def test_invalid_idempotency_key_is_rejected(api: TestClient, key: str) -> None:
-    response = await api.post("/v1/jobs", json=JOB | {"idempotency_key": key})
+async def test_invalid_idempotency_key_is_rejected(empty_api: ClientSession, key: str) -> None:
+    response = await empty_api.post("/v1/jobs", json=JOB | {"idempotency_key": key})
     assert response.status == 422
     assert (await response.json())["errors"][0]["path"] == "idempotency_key"
 

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from tests.support.httpapi.problems import assert_field_error
@@ -115,8 +116,8 @@ async def test_cursor_of_another_sort_order_is_rejected(api: TestClient) -> None
     ],
 )
 async def test_invalid_filter_names_the_parameter_and_suggests_a_value(
-    api: TestClient, query: str, path: str, values: tuple[str, ...]
+    empty_api: ClientSession, query: str, path: str, values: tuple[str, ...]
 ) -> None:
-    response = await api.get(f"/v1/jobs?{query}")
+    response = await empty_api.get(f"/v1/jobs?{query}")
     assert response.status == 400
     assert_field_error(await response.json(), path, *values)

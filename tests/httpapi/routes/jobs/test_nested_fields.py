@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from tests.support.httpapi.backend import JOB
@@ -19,8 +20,8 @@ def job(**oauth2: Any) -> dict[str, Any]:
     [("client_secret", "s3cret"), ("scope", "s3cret"), ("client_auth", "s3cret"), ("client_id", "s3cret" * 100)],
     ids=["literal credential", "unknown field", "unknown value", "too long"],
 )
-async def test_error_names_the_nested_field_but_not_its_value(api: TestClient, name: str, value: str) -> None:
-    response = await api.post("/v1/jobs", json=job(**{name: value}))
+async def test_error_names_the_nested_field_but_not_its_value(empty_api: ClientSession, name: str, value: str) -> None:
+    response = await empty_api.post("/v1/jobs", json=job(**{name: value}))
     assert [error["path"] for error in (await response.json())["errors"]] == [f"target.oauth2.{name}"]
     assert "s3cret" not in await response.text()
 

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from statemachine.model.targets import HttpTarget
@@ -55,8 +56,8 @@ async def test_patching_other_fields_keeps_the_signing_secret(backend: Backend, 
 
 
 @pytest.mark.parametrize("secret", ["whsec_!s3cret", "s3cret", 7, ["s3cret"], "whsec_********"])
-async def test_validation_errors_do_not_echo_the_signing_secret(api: TestClient, secret: Any) -> None:
-    response = await api.post("/v1/jobs", json=spec(signing_secret=secret))
+async def test_validation_errors_do_not_echo_the_signing_secret(empty_api: ClientSession, secret: Any) -> None:
+    response = await empty_api.post("/v1/jobs", json=spec(signing_secret=secret))
     assert response.status == 422
     assert (await response.json())["errors"][0]["path"] == "target.signing_secret"
     assert "s3cret" not in await response.text()

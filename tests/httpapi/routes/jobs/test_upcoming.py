@@ -1,6 +1,7 @@
 """Upcoming ticks: GET /v1/upcoming."""
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from tests.support.httpapi.problems import assert_field_error
@@ -27,8 +28,8 @@ async def test_upcoming_ticks_are_listed(api: TestClient) -> None:
 
 
 @pytest.mark.parametrize("within", ["0", "8d", "1w1s", "-1", "h"])
-async def test_invalid_window_is_rejected(api: TestClient, within: str) -> None:
-    response = await api.get(f"/v1/upcoming?within={within}")
+async def test_invalid_window_is_rejected(empty_api: ClientSession, within: str) -> None:
+    response = await empty_api.get(f"/v1/upcoming?within={within}")
     assert response.status == 400
     assert_field_error(await response.json(), "within", "1s", "7d")
 

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from horae_sdk import AsyncClient, Refused
@@ -115,8 +116,10 @@ async def test_queued_run_cannot_be_completed(api: TestClient, outcome: str) -> 
         ("heartbeat", {"fence_token": 1, "outcome": "failed"}, "outcome"),
     ],
 )
-async def test_invalid_report_names_the_field(api: TestClient, call: str, body: dict[str, Any], path: str) -> None:
-    status, response = await post(api, f"/v1/runs/0193f2000000-01JD:{call}", body)
+async def test_invalid_report_names_the_field(
+    empty_api: ClientSession, call: str, body: dict[str, Any], path: str
+) -> None:
+    status, response = await post(empty_api, f"/v1/runs/0193f2000000-01JD:{call}", body)
     assert (status, [error["path"] for error in response["errors"]]) == (422, [path])
 
 

@@ -4,6 +4,7 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from node.interface.errors import Unavailable
@@ -133,6 +134,6 @@ async def test_dismissing_a_parent_dismisses_its_node_runs(backend: Backend, api
         ({"job_id": "a", "cause": "\0", "as_of": 1}, "cause"),
     ],
 )
-async def test_invalid_dismissal_names_the_field(api: TestClient, body: Any, path: str) -> None:
-    response = await api.post("/v1/runs:dismiss", json=body)
+async def test_invalid_dismissal_names_the_field(empty_api: ClientSession, body: Any, path: str) -> None:
+    response = await empty_api.post("/v1/runs:dismiss", json=body)
     assert (response.status, (await response.json())["errors"][0]["path"]) == (422, path)

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
 from tests.support.httpapi.backend import Backend
@@ -69,8 +70,8 @@ async def test_bulk_redrive_continues_from_its_cursor(
 
 
 @pytest.mark.parametrize("body", [{}, {"team": "a", "job_id": "b"}, {"all": True}])
-async def test_bulk_redrive_requires_either_team_or_job(api: TestClient, body: Any) -> None:
-    assert (await api.post("/v1/runs:redrive", json=body)).status == 422
+async def test_bulk_redrive_requires_either_team_or_job(empty_api: ClientSession, body: Any) -> None:
+    assert (await empty_api.post("/v1/runs:redrive", json=body)).status == 422
 
 
 async def test_redriving_an_unknown_run_returns_404(api: TestClient) -> None:
