@@ -62,6 +62,7 @@ def test_backfill_wait_completes_on_a_real_node(dev: Dev) -> None:
     assert (done["state"], done["made"], done["outstanding"]) == ("completed", 60, 0)
 
 
+@pytest.mark.long(repeat=True)
 def test_second_dev_on_the_same_directory_reports_the_lock(dev: Dev, tmp_path: Path) -> None:
     dev.horae("cluster", "status")
     second = subprocess.run(

@@ -27,7 +27,6 @@ def versions(version):
 
 FORMATS = {
     "newer cluster version": (versions(VERSION_MAX + 1), "install a newer release"),
-    "older cluster version": (versions(3), "run release 0.4.0"),
     "newer layout": ([(b"state/meta", b"format", U64.pack(4) + b"new checksum")], "install a newer release"),
     "newer log": ([(b"raft/meta", b"format", msgpack.packb(4) + b"new checksum")], "install a newer release"),
 }

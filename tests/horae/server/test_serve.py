@@ -124,7 +124,12 @@ def test_acknowledged_writes_survive_sigterm_and_sigkill(node: Node) -> None:
     process = node.start_up()
     assert node.call("GET", f"/v1/jobs/{job_id}")["name"] == "a"
     second = node.call("POST", "/v1/jobs", body | {"name": "b"})["job_id"]
-    process.kill()
+    raft_process = pidfd_open(child_of(process))
+    try:
+        process.kill()
+        assert select.select([raft_process], [], [], WAIT_S)[0], "the Raft process outlived its node"
+    finally:
+        os.close(raft_process)
     ended(process)
     node.start_up()
     assert node.call("GET", f"/v1/jobs/{second}")["name"] == "b"
@@ -136,16 +141,6 @@ def test_node_exits_if_the_raft_process_dies(node: Node) -> None:
     code, lines = ended(process)
     assert code == 1
     assert any("the Raft process exited" in line for line in lines)
-
-
-def test_raft_process_exits_if_the_node_is_killed(node: Node) -> None:
-    process = node.start_up()
-    handle = pidfd_open(child_of(process))
-    try:
-        process.kill()
-        assert select.select([handle], [], [], WAIT_S)[0], "the Raft process is still running"
-    finally:
-        os.close(handle)
 
 
 def test_access_log_records_valid_and_malformed_requests(node: Node) -> None:

@@ -9,10 +9,10 @@ from tests.support.httpapi.fixtures import serve
 
 
 @pytest.mark.parametrize("host", ["evil.example", "evil.example:8101", "127.0.0.1.evil.example", "10.0.0.8", "[", ""])
-@pytest.mark.parametrize("path", ["/v1/jobs", "/metrics", "/nowhere"])
-async def test_foreign_host_header_is_rejected(empty_api: ClientSession, host: str, path: str) -> None:
-    response = await empty_api.get(path, headers={"Host": host})
-    assert (response.status, response.content_type) == (403, "application/problem+json")
+async def test_foreign_host_header_is_rejected(empty_api: ClientSession, host: str) -> None:
+    for path in ("/v1/jobs", "/metrics", "/nowhere"):
+        response = await empty_api.get(path, headers={"Host": host})
+        assert (response.status, response.content_type) == (403, "application/problem+json"), path
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1:8101", "localhost:9000", "LOCALHOST", "[::1]:8101", "127.8.9.1"])

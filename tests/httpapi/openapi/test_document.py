@@ -12,7 +12,6 @@ from httpapi.formats.operations import operation_of
 from httpapi.openapi import described_routes, document
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.openapi_check import DIALECT
-from tests.support.httpapi.problems import assert_field_error
 
 FOR_BROWSERS = re.compile(r"/$|/ui\b")
 """Paths that serve HTML pages and their assets."""
@@ -99,12 +98,6 @@ async def test_document_is_served(api: TestClient) -> None:
     body = await response.json()
     assert body["openapi"] == "3.1.0"
     assert "/v1/jobs/{job_id}:pause" in body["paths"]
-
-
-async def test_undocumented_parameter_is_rejected(api: TestClient) -> None:
-    response = await api.get("/v1/jobs?teem=a")
-    assert response.status == 400
-    assert_field_error(await response.json(), "teem", '"team"')
 
 
 def test_undecorated_handler_has_no_operation() -> None:

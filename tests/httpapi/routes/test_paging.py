@@ -280,7 +280,8 @@ async def check_pages(api: TestClient, path: str, values: dict[str, str], bounds
         with pytest.MonkeyPatch.context() as patch:
             for name, value in bounds.items():
                 patch.setattr(name, value)
-            for size in page_sizes(count):
+            # The limit on bytes ends each page after one item, whatever its size.
+            for size in [count] if bounds is SMALL_PAGES else page_sizes(count):
                 pages = await pages_of(api, f"{url}&limit={size}")
                 assert [item for page in pages for item in page["items"]] == whole, f"{url}&limit={size}"
                 assert max(len(page["items"]) for page in pages) <= size, f"{url}&limit={size}"

@@ -10,6 +10,7 @@ from node.base.clock import rfc3339
 from tests.support.horae.cli import Horae, create, shown_job
 from tests.support.httpapi.backend import JOB, NOW_MS, TICK_MS
 from tests.support.httpapi.threaded import Server, serve_in_thread
+from tests.support.marks import long_cases
 
 ONE_OFF = {"schedule": None, "run_at": rfc3339(NOW_MS + TICK_MS)}
 ENDING = {"ends_at": rfc3339(NOW_MS + TICK_MS)}
@@ -51,17 +52,19 @@ def test_a_new_cluster_runs_only_the_rest_of_max_runs(horae: Horae, server: Serv
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", [("export",), ("show", "-o", "yaml")])
-@pytest.mark.parametrize("is_paused", [False, True])
+@pytest.mark.parametrize(
+    ("command", "is_paused"),
+    [("export", True), ("show -o yaml", False), *long_cases(("export", False), ("show -o yaml", True))],
+)
 @pytest.mark.parametrize("fields", [{"max_runs": 1}, ONE_OFF, ENDING], ids=["max_runs", "run_at", "ends_at"])
 def test_a_finished_job_is_created_without_a_tick(
-    horae: Horae, server: Server, new: Server, fields: Any, is_paused: bool, command: tuple[str, ...]
+    horae: Horae, server: Server, new: Server, fields: Any, is_paused: bool, command: str
 ) -> None:
     apply(horae, JOB | fields)
     run_ticks(server, 1, is_last="max_runs" not in fields)
     if is_paused:
         horae("job", "pause", "beat")
-    exported = horae("job", *command, "beat").stdout
+    exported = horae("job", *command.split(), "beat").stdout
     assert (apply(horae, exported), apply(horae, exported, "--server", new.address)) == ("unchanged", "created")
     [job] = new.backend.jobs()
     assert (job.first_due_ms, job.paused_ms is not None) == (None, is_paused)

@@ -14,6 +14,7 @@ from node.interface.errors import Unavailable
 from tests.support.horae.cli import Horae, shown_job
 from tests.support.httpapi.backend import NOW_MS, TICK_MS
 from tests.support.httpapi.threaded import Server
+from tests.support.marks import long_cases
 
 pytestmark = pytest.mark.slow
 
@@ -193,7 +194,7 @@ class Tree:
         return {(*key, fields["priority"], fields["state"] == "paused") for key, (_, fields) in self.jobs.items()}
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [0, *long_cases(*range(1, 6))])
 def test_the_cluster_equals_a_tree_of_files_after_random_edits(
     horae: Horae, server: Server, tmp_path: Path, seed: int
 ) -> None:

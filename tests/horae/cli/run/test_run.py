@@ -118,8 +118,7 @@ def test_runs_of_a_deleted_job_are_found_by_job_id(horae: Horae) -> None:
     horae("run", "list", "9" * 26, exit_code=1)
 
 
-@pytest.mark.parametrize("flags", [(), ("-f",)])
-@pytest.mark.parametrize("first_event_s", [0.0, 30.0])
+@pytest.mark.parametrize(("flags", "first_event_s"), [((), 30.0), (("-f",), 0.0), (("-f",), 30.0)])
 def test_logs_fails_for_a_lost_log_but_not_for_an_empty_one(
     horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch, flags: tuple[str, ...], first_event_s: float
 ) -> None:

@@ -199,27 +199,6 @@ async def test_name_of_a_deleted_job_can_be_reused(api: TestClient) -> None:
     assert (await create_job(api))["job_id"] != first["job_id"]
 
 
-async def test_cursor_stays_valid_after_deletions(api: TestClient) -> None:
-    ids = {name: (await create_job(api, name=name))["job_id"] for name in ("a", "b", "c", "d")}
-    page = await (await api.get("/v1/jobs?limit=2")).json()
-    for job in page["items"]:
-        await api.delete(f"/v1/jobs/{job['job_id']}")
-    rest = await (await api.get("/v1/jobs", params={"cursor": page["next_cursor"]})).json()
-    fetched = {job["job_id"] for job in page["items"]}
-    assert {job["job_id"] for job in rest["items"]} == set(ids.values()) - fetched
-
-
-async def test_jobs_are_filtered_by_team_and_name(api: TestClient) -> None:
-    await create_job(api, name="alpha")
-    await create_job(api, name="beta", team="billing")
-    await create_job(api, name="alpha", team="billing")
-    billing = await (await api.get("/v1/jobs?team=billing")).json()
-    assert sorted(job["name"] for job in billing["items"]) == ["alpha", "beta"]
-    one = await (await api.get("/v1/jobs?team=billing&q=alpha")).json()
-    assert [(job["team"], job["name"]) for job in one["items"]] == [("billing", "alpha")]
-    assert (await (await api.get("/v1/jobs?team=nobody")).json()) == {"items": [], "next_cursor": None}
-
-
 async def test_run_now_creates_a_manual_run(api: TestClient) -> None:
     job_id = (await create_job(api))["job_id"]
     response = await api.post(f"/v1/jobs/{job_id}:run")

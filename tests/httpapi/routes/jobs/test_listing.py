@@ -39,6 +39,7 @@ async def names(api: TestClient, query: str) -> list[str]:
     ("query", "expected"),
     [
         ("team=red", {"Nightly report", "hourly"}),
+        ("team=nobody", set()),
         ("q=REPORT", {"Nightly report", "daily report"}),
         ("q=report&team=blue", {"daily report"}),
         ("name=beat", {"beat"}),
