@@ -127,6 +127,7 @@ def expressions_of_dashboard() -> list[str]:
     return [target["expr"] for panel in panels for target in panel.get("targets", [])]
 
 
+@pytest.mark.slow
 def test_alert_rules_are_valid_and_fire() -> None:
     tool = program("promtool")
     assert "SUCCESS" in run(tool, "check", "rules", str(RULES))

@@ -6,6 +6,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from urllib.parse import unquote
 
+import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
@@ -15,6 +16,8 @@ from horae.cli.imports.crontab_parser import read_crontab
 from node.base.durations import UNITS_S, format_duration, parse_duration
 from node.cron.schedule import InvalidSchedule, ScheduleSpec, compile_schedule
 from tests.support.marks import example_count
+
+pytestmark = pytest.mark.slow
 
 SEED = 1
 quick = settings(max_examples=example_count(600), deadline=None)

@@ -18,6 +18,7 @@ def test_import_leaves_the_search_path_and_the_environment_alone(module: str) ->
     subprocess.run([sys.executable, "-c", IMPORT, module], env={"PYTHONPATH": "lib"}, check=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", ["horae.server.raft_process", "horae.cli.apply.execute"])
 def test_module_does_not_import_aiohttp(module: str) -> None:
     script = f"import sys, {module}; assert 'aiohttp' not in sys.modules"

@@ -51,6 +51,7 @@ def test_deployments_start_python_in_isolated_mode() -> None:
     assert set(re.findall(r"\bpython3?\b[\s,]+(?:- )?(-\w)", text)) == {"-I"}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("planted")
 @pytest.mark.parametrize("search_path", ["", ":/opt/lib", "/opt/lib:", ".", "lib", "../planted"])
 @pytest.mark.parametrize("program", [[SCRIPT], [sys.executable, "-m", "horae"]], ids=["script", "module"])
@@ -58,6 +59,7 @@ def test_command_line(program: list[str], search_path: str) -> None:
     subprocess.run([*program, "--help"], env={"PYTHONPATH": search_path}, check=True)
 
 
+@pytest.mark.slow
 def test_deleted_working_directory(tmp_path: Path) -> None:
     command = ["sh", "-c", 'mkdir gone && cd gone && rmdir ../gone && "$0" -m horae --help', sys.executable]
     subprocess.run(command, cwd=tmp_path, check=True)

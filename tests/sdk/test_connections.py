@@ -16,6 +16,7 @@ from tests.support.certificates import Authority
 from tests.support.scripted_http import OK, scripted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("response", "closes", "connections"),
     [
@@ -35,6 +36,7 @@ async def test_response_is_read(client_of: Any, response: bytes, closes: bool, c
         assert server.connections == connections
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "response",
     [b"", b"SSH-2.0-OpenSSH\r\n\r\n", OK[:-1], OK[:20], b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 100_000],
@@ -79,6 +81,7 @@ async def test_refused_connection_is_definite_and_hides_the_password(client_of: 
     assert (failure.value.detail, failure.value.definite) == ("http://127.0.0.1:1: connection refused", True)
 
 
+@pytest.mark.slow
 async def test_certificate_is_verified(client_of: Any, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     async with scripted(OK, tls=server_context(*authority.issue("n1"))) as server:
@@ -89,6 +92,7 @@ async def test_certificate_is_verified(client_of: Any, tmp_path: Path) -> None:
     assert failure.value.certificate_rejected
 
 
+@pytest.mark.slow
 async def test_concurrent_calls_share_a_client(client_of: Any) -> None:
     async with scripted(OK) as server:
         call = await client_of(server.address)

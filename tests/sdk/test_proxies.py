@@ -103,6 +103,7 @@ def test_invalid_proxy_is_named_without_its_password(url: str) -> None:
     assert "4711" not in "".join(traceback.format_exception(failure.value))
 
 
+@pytest.mark.slow
 async def test_client_fails_over_behind_the_proxy(client_of: Any, proxy: Tinyproxy, node: Node) -> None:
     os.environ[f"{httpx.URL(node.url).scheme.upper()}_PROXY"] = proxy.url
     before = len(proxy.requests())
@@ -111,11 +112,13 @@ async def test_client_fails_over_behind_the_proxy(client_of: Any, proxy: Tinypro
     assert b"proxy-authorization" not in node.server.requests[0][1].lower()
 
 
+@pytest.mark.slow
 async def test_client_fails_over_from_a_dead_proxy_to_an_exempt_node(client_of: Any, node: Node) -> None:
     os.environ.update(ALL_PROXY="127.0.0.1:1", NO_PROXY=REMOTE)
     assert await (await client_of(f"horae.invalid,{node.url}", node.tls))("cluster") == {"a": 1}
 
 
+@pytest.mark.slow
 async def test_dead_proxy_is_named_and_not_bypassed(client_of: Any, node: Node) -> None:
     os.environ["ALL_PROXY"] = f"me:{PASSWORD}@127.0.0.1:1"
     error = await failed_write(await client_of(node.url, node.tls))
@@ -123,6 +126,7 @@ async def test_dead_proxy_is_named_and_not_bypassed(client_of: Any, node: Node) 
     assert (error.definite, node.server.requests) == (True, [])
 
 
+@pytest.mark.slow
 async def test_write_to_a_dead_node_is_definite_only_in_a_tunnel(client_of: Any, proxy: Tinyproxy, node: Node) -> None:
     os.environ["ALL_PROXY"] = proxy.url
     error = await failed_write(await client_of(node.dead_url, node.tls))
@@ -170,6 +174,7 @@ async def test_unanswered_tunnel_gets_the_connect_timeout(monkeypatch: pytest.Mo
     assert (error.definite, error.connected) == (True, False)
 
 
+@pytest.mark.slow
 async def test_response_lost_in_a_tunnel_is_indefinite(client_of: Any, proxy: Tinyproxy, tmp_path: Path) -> None:
     os.environ["HTTPS_PROXY"], authority = proxy.url, Authority(tmp_path)
     async with scripted(b"", closes=True, tls=server_context(*authority.issue("n1", REMOTE))) as server:

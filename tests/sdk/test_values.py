@@ -23,6 +23,7 @@ from tests.support.paths import ROOT
 ONCE: Any = {"name": "once", "target": {"type": "noop"}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a/b:run?c#d %2F", "..", ".", "größe", "01M8MZEGM0AQBDSTNPC43S7ZXA"])
 async def test_job_is_addressed_by_any_name(client: AsyncClient, name: str) -> None:
     created = await client.put_job(JOB | {"name": name})
@@ -64,6 +65,7 @@ async def test_blocking_client_pages(client: AsyncClient, monkeypatch: pytest.Mo
     assert await asyncio.to_thread(work) == list("abcde")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "expected"),
     [

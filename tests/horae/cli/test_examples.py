@@ -97,6 +97,7 @@ def command_lines(manual: Manual, page: str) -> Iterator[list[str]]:
                     yield [word for word in words if word != "$@"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", CURRENT.files("README.md", "docs/**/*.md"))
 def test_documentation_commands_parse(page: str) -> None:
     for words in command_lines(CURRENT, page):

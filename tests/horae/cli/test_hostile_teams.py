@@ -13,6 +13,7 @@ LOG = "\x1b]52;c;eA==\x07\x1b[2J\x1b[?1049h\x9b2J\x1bc\x1b[31mcafé\r\x1b[K\tend
 FILTERED = "]52;c;eA==2Jc\x1b[31mcafé\r\x1b[K\tend\n".encode()
 
 
+@pytest.mark.slow
 def test_name_that_is_another_teams_id_never_selects_that_job(horae: Horae, server: Server) -> None:
     backend = server.backend
     victim = backend.create_job(team="blue", max_retries=0)
@@ -32,6 +33,7 @@ def test_name_that_is_another_teams_id_never_selects_that_job(horae: Horae, serv
     assert json.loads(horae("run", "dismiss", "--yes", "--job", victim, "--team", "blue").stdout) == {"dismissed": 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("team", ["blue", "red"])
 def test_remedy_for_a_job_named_after_an_id_changes_that_job(horae: Horae, server: Server, team: str) -> None:
     victim = server.backend.create_job(team="blue")
@@ -43,6 +45,7 @@ def test_remedy_for_a_job_named_after_an_id_changes_that_job(horae: Horae, serve
     assert (shown_job(horae, decoy)["state"], shown_job(horae, "beat")["state"]) == ("active", "paused")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["$(id)", "--server=attacker.example"])
 def test_hints_do_not_contain_a_name_that_is_a_command_or_an_option(horae: Horae, server: Server, name: str) -> None:
     job = server.backend.create_job(name=name, team="red", max_retries=0)

@@ -69,6 +69,7 @@ def test_job_help_does_not_repeat_text_that_target_types_share() -> None:
     assert text.count("Exit codes that end the run") == 1
 
 
+@pytest.mark.slow
 def test_every_command_has_an_example_in_its_help() -> None:
     for path, command in [((), main), *commands(main)]:
         result = CliRunner().invoke(main, [*path, "--help"])

@@ -121,6 +121,7 @@ async def test_docker(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     await engine.close()
 
 
+@pytest.mark.slow
 @faults("denies")
 async def test_kubernetes(address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(f"{Reaper.__module__}.REAP_TIMEOUT_S", LIMIT_S)
@@ -136,6 +137,7 @@ async def test_kubernetes(address: str, tmp_path: Path, monkeypatch: pytest.Monk
     assert "credentials" not in reaper.unavailable["kubernetes"]
 
 
+@pytest.mark.slow
 @faults()
 async def test_log_store(address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.base.s3.RETRIES_MAX", 0)

@@ -17,6 +17,7 @@ def under_init(code: str) -> list[str]:
     return as_init(sys.executable, "-uc", f"{start}\n{code}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("code", "status"),
     [
@@ -33,6 +34,7 @@ def test_exit_status(code: str, status: int) -> None:
     assert subprocess.call(under_init(code), env=os.environ | {"WATCHDOG_PID": "1"}, timeout=30) == status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1])
 def test_signal_reaches_the_node(number: int) -> None:
     code = f"signal.signal({number}, signal.SIG_DFL); print(); import time; time.sleep(30)"

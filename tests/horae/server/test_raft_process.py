@@ -53,6 +53,7 @@ def test_settings_reach_the_raft_process_without_the_secret_in_arguments(
     assert log.raft.log_keep_bytes == 2 * 1024 * 1024
 
 
+@pytest.mark.slow
 def test_raft_process_exits_if_its_node_died_during_start_up(tmp_path: Path) -> None:
     """Its actual parent then differs from the PID in its settings."""
     another = "import subprocess, sys; print(subprocess.run(sys.argv[1:], stdout=subprocess.PIPE))"

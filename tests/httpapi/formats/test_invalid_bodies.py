@@ -56,6 +56,7 @@ async def test_number_beyond_the_float_range_is_rejected(api: TestClient) -> Non
     assert (await api.post("/v1/jobs", data=text, headers=JSON)).status in (400, 422)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", ["timeout_s", "max_retries", "priority", "jitter_s"])
 @pytest.mark.parametrize("digits", [400, 5000])
 async def test_huge_integer_is_rejected(empty_api: ClientSession, field: str, digits: int) -> None:
@@ -91,6 +92,7 @@ async def test_oversized_body_is_rejected(api: TestClient) -> None:
     await problem_of(undeclared, 413)
 
 
+@pytest.mark.slow
 async def test_body_that_decompresses_beyond_the_limit_is_rejected(api: TestClient) -> None:
     packed = gzip.compress(b" " * (BODY_BYTES_MAX * 8))
     response = await api.post("/v1/jobs", data=packed, headers=JSON | {"Content-Encoding": "gzip"})

@@ -83,6 +83,7 @@ BAD_FIELDS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("change", "path", "hint"), BAD_FIELDS)
 async def test_invalid_field_is_named(empty_api: ClientSession, change: dict[str, Any], path: str, hint: str) -> None:
     body = await problem_of(await empty_api.post("/v1/jobs", json=JOB | change), 422)
@@ -295,6 +296,7 @@ CHANGES_BY_NAME = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("length", [26, 64, 65, 200, 201])
 async def test_overlong_id_or_name_returns_404(api: TestClient, length: int) -> None:
     for method, path in CHANGES_BY_NAME:

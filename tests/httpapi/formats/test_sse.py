@@ -41,6 +41,7 @@ async def decoded(stream: bytes, chunk: int = 7) -> list[Event | None]:
     return [event async for event in read_events(chunks())]
 
 
+@pytest.mark.slow
 @given(output=st.one_of(st.binary(max_size=60), st.text(max_size=30).map(str.encode)), places=st.lists(st.integers(0)))
 @example(output=TEXT, places=list(range(len(TEXT))))
 @example(output=b"\xf0\x9f", places=[1])

@@ -2,10 +2,13 @@
 
 import os
 
+import pytest
+
 from httpapi.grpc.schema import PROTO_FILE, Field, Message, declarations, numbered
 from scripts.generate.proto import message_text, proto_text
 
 
+@pytest.mark.slow
 def test_proto_file_is_current() -> None:
     recorded = PROTO_FILE.read_text()
     generated = proto_text(recorded)

@@ -163,6 +163,7 @@ async def test_calls_beyond_the_limit_of_a_connection_wait(rpc: Api) -> None:
     assert {await call.code() for call in calls} == {Code.NOT_FOUND}
 
 
+@pytest.mark.slow
 async def test_received_request_keeps_its_memory_while_other_calls_wait_for_some(rpc: Api) -> None:
     start = rpc.channel.stream_unary("/horae.v1.Horae/ListJobs")
     calls: list[Any] = [start() for _ in range(CALLS_PER_CONNECTION_MAX // 2)]
@@ -172,6 +173,7 @@ async def test_received_request_keeps_its_memory_while_other_calls_wait_for_some
     assert {await call.code() for call in calls} == {Code.OK}
 
 
+@pytest.mark.slow
 async def test_long_log_fits_in_the_default_message_size(rpc: Api, backend: Backend) -> None:
     run_id = backend.finish(backend.fire(await backend.create_job()), bytes(5_000_000))
     assert (await rpc("GetRunLog", run_id=run_id)).cut_bytes == 1_000_000
@@ -188,6 +190,7 @@ async def test_log_is_read_and_followed(rpc: Api, backend: Backend) -> None:
     assert (events[-1].event, events[-1].state) == ("end", "succeeded")
 
 
+@pytest.mark.slow
 async def test_every_method_needs_a_token_and_hides_other_teams(backend: Backend) -> None:
     job_id = await backend.create_job(team="billing")
     known = {"job_id": job_id, "run_id": backend.fire(job_id), "group": "mail"}
@@ -276,6 +279,7 @@ async def test_health_follows_readiness(backend: Backend) -> None:
         assert await check(health_pb2.HealthCheckRequest(service="other")).code() == Code.NOT_FOUND
 
 
+@pytest.mark.slow
 async def test_the_overview_tells_a_gap_from_zero(rpc: Api, backend: Backend) -> None:
     await add_activity(backend)
     overview = await rpc("GetOverview", team="red")

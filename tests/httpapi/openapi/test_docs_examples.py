@@ -108,6 +108,7 @@ def test_example_is_valid(example: Example) -> None:
     READERS[example.kind](example)
 
 
+@pytest.mark.slow
 def test_examples_of_the_promised_release_are_valid() -> None:
     manifests = [Example(path, "yaml", PROMISED.read(path), PROMISED) for path in PROMISED.files("examples/*.yaml")]
     assert manifests

@@ -40,11 +40,13 @@ def test_document_lists_exactly_the_routes(app: web.Application, spec: dict[str,
     assert documented == routes - internal
 
 
+@pytest.mark.slow
 def test_operation_ids_are_unique(spec: dict[str, Any]) -> None:
     names = [operation["operationId"] for operations in spec["paths"].values() for operation in operations.values()]
     assert len(names) == len(set(names))
 
 
+@pytest.mark.slow
 def test_every_field_has_a_description(spec: dict[str, Any]) -> None:
     without = [
         f"{name}.{field}"
@@ -55,12 +57,14 @@ def test_every_field_has_a_description(spec: dict[str, Any]) -> None:
     assert without == []
 
 
+@pytest.mark.slow
 def test_every_schema_reference_resolves(spec: dict[str, Any]) -> None:
     names = set(re.findall(r"'\$ref': '#/components/schemas/(\w+)'", repr(spec)))
     assert names <= set(spec["components"]["schemas"])
     assert "Problem" in names
 
 
+@pytest.mark.slow
 def test_request_schemas_come_from_the_request_types(spec: dict[str, Any]) -> None:
     schema = spec["components"]["schemas"]["JobRequest"]
     assert schema["required"] == ["name", "target"]
@@ -69,6 +73,7 @@ def test_request_schemas_come_from_the_request_types(spec: dict[str, Any]) -> No
     assert schema["properties"]["name"]["maxLength"] == 200
 
 
+@pytest.mark.slow
 def test_patch_schema_makes_every_field_optional_and_nullable(spec: dict[str, Any]) -> None:
     patch = _validator(spec, {"$ref": "#/components/schemas/JobRequestPatch"})
     assert patch.is_valid({})
@@ -76,6 +81,7 @@ def test_patch_schema_makes_every_field_optional_and_nullable(spec: dict[str, An
     assert not patch.is_valid({"timeout": 3})
 
 
+@pytest.mark.slow
 def test_examples_match_their_schemas(spec: dict[str, Any]) -> None:
     found = 0
     for path, method, media in _bodies(spec):
@@ -87,10 +93,12 @@ def test_examples_match_their_schemas(spec: dict[str, Any]) -> None:
     assert found > 10
 
 
+@pytest.mark.slow
 def test_every_request_body_has_an_example(spec: dict[str, Any]) -> None:
     assert [where for *where, media in _bodies(spec) if "example" not in media] == []
 
 
+@pytest.mark.slow
 async def test_document_is_served(api: TestClient) -> None:
     response = await api.get("/openapi.json")
     assert response.status == 200

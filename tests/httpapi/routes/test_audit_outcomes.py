@@ -51,6 +51,7 @@ async def test_repeated_create_of_a_deleted_job_is_a_refusal(api: TestClient) ->
     assert await logged(api, "outcome", query="verb=create_job") == [("ok",), ("existing",), ("already_deleted",)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body", "action", "team"),
     [
@@ -71,6 +72,7 @@ async def test_create_of_an_existing_resource_is_refused_once(
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "suffix", "body", "headers", "action"),
     [

@@ -80,6 +80,7 @@ async def test_client_manages_calendars(api: TestClient) -> None:
         await client.delete_calendar("x", version=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "names"),
     [("", ["a", "b"]), ("&team=red", ["a"]), ("&sort=-name", ["b", "a"]), ("%00" + "\u20ac" * 100, [])],

@@ -33,6 +33,7 @@ async def test_team_urls_are_masked_and_survive_a_round_trip(api: TestClient, ba
     assert (await backend.service.teams.get("t"))[0].team.notify.to == tuple(URLS)  # type: ignore[union-attr]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("destination", "remedy"),
     [

@@ -30,6 +30,7 @@ async def test_the_overview_covers_all_teams_or_one(client: AsyncClient, backend
     assert blue["dead"] == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/v1/overview", "/v1/forecast"])
 async def test_a_team_token_gets_only_its_team(backend: Backend, path: str) -> None:
     async with serve(backend, access=Access(requires_tokens=True)) as api:

@@ -324,6 +324,7 @@ async def test_pages_of_archived_runs_concatenate_to_the_whole_list(
     await check_pages(api, path, values, BOUNDS[bounds])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", [*CASES, UNRUNNABLE_PATH])
 async def test_an_invalid_cursor_is_rejected(backend: Backend, api: TestClient, path: str) -> None:
     values = (await CASES[path].fill(backend)).values if "{" in path else {}
@@ -332,6 +333,7 @@ async def test_an_invalid_cursor_is_rejected(backend: Backend, api: TestClient, 
     assert (response.status, (await response.json())["errors"][0]["path"]) == (400, "cursor")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", page_sizes(len(NAMES)))
 async def test_pages_of_unrunnable_jobs_concatenate_to_the_whole_list(
     backend: Backend, api: TestClient, size: int, monkeypatch: pytest.MonkeyPatch

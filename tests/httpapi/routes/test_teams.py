@@ -80,6 +80,7 @@ async def test_max_jobs_rejects_new_jobs_but_not_idempotent_repeats(api: TestCli
     assert (await api.post("/v1/jobs", json=NOOP | {"team": "other"})).status == 201
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "path"),
     [
@@ -148,6 +149,7 @@ def test_only_near_names_count_as_misspellings() -> None:
     assert [name for name in near + distinct if resembled_team(name, known)] == near
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("request_line", ["POST ", "PUT /beat?team=biling", "POST :batch", "PUT :batch"])
 async def test_a_job_does_not_create_a_misspelled_team(api: TestClient, request_line: str) -> None:
     verb, path = request_line.split(" ")

@@ -7,6 +7,7 @@ from aiohttp.test_utils import TestClient
 BERLIN = "Europe/Berlin"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "tz", "at"),
     [

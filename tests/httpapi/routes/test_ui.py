@@ -75,6 +75,7 @@ async def test_cached_asset_returns_304(api: TestClient) -> None:
     assert (again.status, await again.read()) == (304, b"")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("accepted", "encoding"), [("br, gzip", "gzip"), ("gzip;q=0.5", "gzip"), ("gzip;q=0, br", None), ("identity", None)]
 )

@@ -103,6 +103,7 @@ def test_a_backlog_is_accepted_in_few_loop_iterations() -> None:
     assert uvloop.run(iterations()) < 20
 
 
+@pytest.mark.slow
 async def test_an_idle_connection_does_not_keep_its_last_response() -> None:
     async with running() as server:
         tracemalloc.start()

@@ -17,6 +17,7 @@ from tests.support.node.memory_cluster import EPOCH_MS
 from tests.support.statemachine.driver import set_version
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("starts", [False, True])
 def test_a_task_that_starts_meanwhile_is_not_moved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, starts: bool

@@ -84,6 +84,7 @@ def test_apply_creates_updates_and_skips_unchanged_jobs(horae: Horae, file: Path
     assert json.loads(horae("job", "show", "beat").stdout)["version"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("output", ["json", "yaml"])
 def test_file_name_that_is_not_utf_8_is_reported(horae: Horae, file: Path, output: str) -> None:
     file.rename(file.with_name(os.fsdecode(b"\xff.yaml")))
@@ -91,6 +92,7 @@ def test_file_name_that_is_not_utf_8_is_reported(horae: Horae, file: Path, outpu
     assert yaml.safe_load(result.stdout)["items"][0]["file"] == str(file.with_name("\ufffd.yaml"))
 
 
+@pytest.mark.slow
 def test_omitted_fields_are_reset_to_defaults(horae: Horae, file: Path) -> None:
     horae("job", "apply", "-f", str(file))
     edit(file, "labels: {tier: gold}\n", "")
@@ -100,6 +102,7 @@ def test_omitted_fields_are_reset_to_defaults(horae: Horae, file: Path) -> None:
     assert json.loads(horae("job", "show", "nightly").stdout)["labels"] == {}
 
 
+@pytest.mark.slow
 def test_dry_run_shows_the_diff_without_applying_it(horae: Horae, file: Path) -> None:
     text = horae("job", "apply", "-f", str(file), "--diff", "-o", "table").stdout
     assert "would be created billing/nightly\n" in text
@@ -230,6 +233,7 @@ def test_state_field_pauses_and_resumes_the_job(horae: Horae, file: Path) -> Non
     assert json.loads(horae("job", "show", "once").stdout)["state"] == "paused"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["active", "paused"])
 def test_an_exported_quarantined_job_can_be_applied(horae: Horae, file: Path, state: str) -> None:
     file.write_text(JOBS + f"state: {state}\n")
@@ -243,6 +247,7 @@ def test_an_exported_quarantined_job_can_be_applied(horae: Horae, file: Path, st
     assert json.loads(horae("job", "show", "copy").stdout)["state"] == state
 
 
+@pytest.mark.slow
 def test_masked_target_secret_is_preserved(horae: Horae, server: Server, file: Path) -> None:
     file.write_text(JOBS.split("---")[0].replace("{type: http,", f"{{type: http, signing_secret: {SECRET},"))
     assert summary(horae("job", "apply", "-f", str(file))) == {"created": 1}
@@ -264,6 +269,7 @@ def test_masked_target_secret_is_preserved(horae: Horae, server: Server, file: P
     assert "target.signing_secret" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
 
 
+@pytest.mark.slow
 def test_masked_notification_secret_is_preserved(horae: Horae, server: Server, file: Path) -> None:
     notify = f"notify: {{url: 'https://a.example/alerts', signing_secret: {SECRET}}}\n"
     file.write_text("name: told\nschedule: '@every 5s'\ntarget: {type: noop}\n" + notify)
@@ -311,6 +317,7 @@ def test_summary_is_printed_when_the_cluster_is_unavailable(horae: Horae, server
     assert address in horae("job", "apply", "-f", str(file), "--server", address, exit_code=3).stderr
 
 
+@pytest.mark.slow
 def test_change_that_is_not_yet_effective_is_reported(horae: Horae, server: Server, file: Path) -> None:
     horae("job", "apply", "-f", str(file))
     [nightly] = [job for job in server.backend.jobs() if job.name == "nightly"]

@@ -77,6 +77,7 @@ def test_a_limit_counts_all_declarations(horae: Horae, monkeypatch: pytest.Monke
     assert_both(horae, [CALENDAR, CALENDAR | {"name": "more"}], "! created")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("role", "documents", "expected"),
     [
@@ -128,6 +129,7 @@ def test_drift_in_the_example_is_reported_and_repaired(horae: Horae, change: str
     assert shown_job(horae, "invoices")["timeout_s"] == 300
 
 
+@pytest.mark.slow
 def test_apply_pauses_a_group_but_never_resumes_it(horae: Horae) -> None:
     def is_paused() -> bool:
         return bool(json.loads(horae("group", "show", "db", "--team", "billing").stdout)["paused"])
@@ -179,6 +181,7 @@ def test_unread_subfolders_are_reported(horae: Horae, command: list[str]) -> Non
     assert "Pass -R" not in horae(*arguments, "-R").stderr
 
 
+@pytest.mark.slow
 def test_diff_omits_unchanged_jobs_and_defaults(horae: Horae) -> None:
     apply(horae, [JOB])
     documents = json.dumps([JOB, JOB | {"name": "b", "target": {"type": "http", **NOTIFY}}])
@@ -188,6 +191,7 @@ def test_diff_omits_unchanged_jobs_and_defaults(horae: Horae) -> None:
     assert NOTIFY["signing_secret"] not in text
 
 
+@pytest.mark.slow
 def test_changing_a_job_from_a_file_warns(horae: Horae, tmp_path: Path) -> None:
     (file := tmp_path / "a.json").write_text(json.dumps(JOB))
     horae("job", "apply", "-f", str(file))

@@ -41,6 +41,7 @@ def run_ticks(server: Server, count: int, *, is_last: bool = False) -> None:
         backend.set_time(backend.clock.now_ms + 1000)
 
 
+@pytest.mark.slow
 def test_a_new_cluster_runs_only_the_rest_of_max_runs(horae: Horae, server: Server, new: Server) -> None:
     create(horae, "--max-runs", "3")
     run_ticks(server, 2)
@@ -73,6 +74,7 @@ def test_a_finished_job_is_created_without_a_tick(
     assert (shown["finished"], shown["next_run_at"], shown["paused_at"] is not None) == (True, None, is_paused)
 
 
+@pytest.mark.slow
 def test_a_paused_one_off_that_is_due_cannot_fire_before_its_pause(horae: Horae, new: Server) -> None:
     first_ticks, service = [], new.backend.service
 
@@ -90,6 +92,7 @@ def test_finished_does_not_suppress_a_future_tick(horae: Horae) -> None:
     assert shown_job(horae, "beat")["next_run_at"] is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", [{"max_runs": 1}, ONE_OFF, ENDING], ids=["max_runs", "run_at", "ends_at"])
 def test_a_job_that_deleted_itself_is_not_created_again(horae: Horae, server: Server, fields: Any) -> None:
     manifest = JOB | fields | {"after_completion": "delete"}

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from statemachine.protocol.commands import DeleteJob
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.backend import NOW_MS
@@ -12,6 +14,7 @@ def numbers(horae: Horae, *words: str) -> list[int]:
     return [item["number"] for item in json.loads(horae("audit", *words).stdout)["items"]]
 
 
+@pytest.mark.slow
 def test_audit_filters_select_entries(horae: Horae, server: Server) -> None:
     backend = server.backend
     backend.audit_put_job("A", "T2")

@@ -20,6 +20,7 @@ def pause_then(monkeypatch: pytest.MonkeyPatch, server: Server, state: str) -> N
     monkeypatch.setattr(backfill, "pause", pause)
 
 
+@pytest.mark.slow
 def test_wait_returns_the_completed_backfill(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     create(horae)
     pause_then(monkeypatch, server, "completed")

@@ -65,6 +65,7 @@ def test_contexts_are_set_used_listed_and_removed(run: Run, tmp_path: Path) -> N
     assert run("context", "remove", "x").stderr == "removed context x\n"
 
 
+@pytest.mark.slow
 def test_server_precedence_is_flags_then_environment_then_context(run: Run, server: Server, unreachable: str) -> None:
     here = server.address
     run("context", "set", "good", "--server", here)
@@ -163,6 +164,7 @@ class Forbidden(HoraeError):
     status = 403
 
 
+@pytest.mark.slow
 def test_context_token_is_sent_only_to_its_servers(
     run: Run, server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -73,6 +73,7 @@ def test_secret_in_use_is_deleted_only_by_force(horae: Horae) -> None:
     assert json.loads(horae("secret", "list").stdout)["items"] == []
 
 
+@pytest.mark.slow
 @each_saved_form
 def test_saved_form_is_not_part_of_the_value(horae: Horae, monkeypatch: pytest.MonkeyPatch, save: Save) -> None:
     sent: list[str] = []
@@ -87,6 +88,7 @@ def test_saved_form_is_not_part_of_the_value(horae: Horae, monkeypatch: pytest.M
     assert sent == ["tok-abc123"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "warns"), [("abcd\r\n", False), ("abcd \n", True), ("abcd\n\n", True), ("\u00a0abcd", True)]
 )

@@ -3,6 +3,8 @@
 import json
 from typing import Any
 
+import pytest
+
 from tests.support.horae.cli import Horae, create
 
 
@@ -20,6 +22,7 @@ def test_set_changes_only_the_given_options(horae: Horae) -> None:
     assert (response["max_concurrent"], response["weight"], response["version"]) == (None, 3, 3)
 
 
+@pytest.mark.slow
 def test_job_defaults_are_set_preserved_and_cleared(horae: Horae) -> None:
     horae("team", "set", "red", "--notify", '{"url": "http://127.0.0.1:9/"}', "--keep-runs", "50", "--keep-days", "7.5")
     horae("team", "set", "red", "--weight", "2")

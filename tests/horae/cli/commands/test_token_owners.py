@@ -36,6 +36,7 @@ def owners(horae: Horae, *options: str) -> list[str | None]:
     return [item["owner"] for item in json.loads(horae("token", "list", *options).stdout)["items"]]
 
 
+@pytest.mark.slow
 def test_removal_revokes_sessions_tokens_and_their_descendants(horae: Horae, alice: str) -> None:
     first = create(horae, alice, "first")
     rotated = create(horae, first, "rotated")

@@ -25,6 +25,7 @@ def findings(horae: Horae, *command: str, exit_code: int) -> dict[str, dict[str,
     return {item["code"]: item for item in json.loads(horae(*command, exit_code=exit_code).stdout)["findings"]}
 
 
+@pytest.mark.slow
 def test_every_command_shows_the_same_findings(horae: Horae, server: Server) -> None:
     assert "healthy" in horae("doctor", "-o", "table").stdout
     server.backend.log.status_changes["low_disks"] = ("n1",)
@@ -95,6 +96,7 @@ def test_two_clusters_are_an_error(horae: Horae, server: Server, monkeypatch: py
     assert "backup" in found["remedy"] and "hunter2" not in found["message"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("node", "exit_code"), [("n2", 0), ("n3", 1)])
 def test_node_that_is_asked_knows_best_whether_it_is_ready(
     horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch, node: str, exit_code: int

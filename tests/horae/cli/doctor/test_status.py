@@ -16,6 +16,7 @@ def test_an_empty_cluster_suggests_the_first_step(horae: Horae) -> None:
     assert "horae job create" in horae("status", "-o", "table").stdout
 
 
+@pytest.mark.slow
 def test_failing_jobs_come_first_and_fit_the_terminal(
     horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -35,6 +35,7 @@ def test_pages_are_added_up_and_a_lost_tick_fails(
     assert {item["job_id"] for item in result["unaccounted_ranges"]} == {broken}
 
 
+@pytest.mark.slow
 def test_every_team_of_a_person_is_checked() -> None:
     with serve_in_thread(lambda backend: backend.app(access=Access(requires_tokens=True))) as server:
         backend = server.backend
@@ -55,6 +56,7 @@ def receipt(horae: Horae, server: Server, exit_code: int) -> str:
     return horae("verify", "--require-success", "-o", "table", exit_code=exit_code).stdout.splitlines()[-1]
 
 
+@pytest.mark.slow
 def test_require_success_follows_a_run_to_its_last_result(horae: Horae, server: Server) -> None:
     backend = server.backend
     assert receipt(horae, server, 1) == "0 due, 0 succeeded, 0 unaccounted"

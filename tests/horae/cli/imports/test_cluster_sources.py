@@ -26,6 +26,7 @@ def schedules(horae: Horae) -> dict[str, str]:
     return {job["name"]: job["schedule"] for job in json.loads(horae("job", "list").stdout)["items"]}
 
 
+@pytest.mark.slow
 def test_only_the_same_file_updates_a_job(horae: Horae, kind: str, tmp_path: Path) -> None:
     prod, staging = tmp_path / "prod.yaml", tmp_path / "staging.yaml"
     horae(kind, "import", write(prod, kind, a="@daily"))
@@ -40,6 +41,7 @@ def test_only_the_same_file_updates_a_job(horae: Horae, kind: str, tmp_path: Pat
     assert schedules(horae) == {"a": "@monthly"}
 
 
+@pytest.mark.slow
 def test_file_prunes_only_its_own_jobs(horae: Horae, kind: str, tmp_path: Path) -> None:
     one, other = tmp_path / "one.yaml", tmp_path / "other.yaml"
     horae(kind, "import", write(one, kind, a="@daily", b="@daily"), write(other, kind, c="@daily"))
@@ -48,6 +50,7 @@ def test_file_prunes_only_its_own_jobs(horae: Horae, kind: str, tmp_path: Path) 
     assert set(schedules(horae)) == {"a", "c"}
 
 
+@pytest.mark.slow
 def test_entry_without_a_name_blocks_pruning(horae: Horae, kind: str, tmp_path: Path) -> None:
     file = tmp_path / "jobs.yaml"
     horae(kind, "import", write(file, kind, a="@daily", b="@daily"))
@@ -56,6 +59,7 @@ def test_entry_without_a_name_blocks_pruning(horae: Horae, kind: str, tmp_path: 
     assert set(schedules(horae)) == {"a", "b"}
 
 
+@pytest.mark.slow
 def test_incomplete_input_prunes_nothing(horae: Horae, kind: str, tmp_path: Path) -> None:
     one, other, prune = tmp_path / "one.yaml", tmp_path / "other.yaml", ("--source", "prod", "--prune", "--yes")
     horae(kind, "import", write(one, kind, a="@daily"), write(other, kind, b="@daily"), *prune)

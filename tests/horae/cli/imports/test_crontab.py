@@ -34,6 +34,7 @@ def file(tmp_path: Path) -> Path:
     return tmp_path / "crontab"
 
 
+@pytest.mark.slow
 def test_imported_jobs_preserve_cron_behaviour(horae: Horae, file: Path) -> None:
     result = horae(
         "crontab", "import", str(file), "--tz", "Europe/Berlin", "--team", "ops", "--user", "root", exit_code=1
@@ -74,6 +75,7 @@ def test_dry_run_previews_entries_without_a_cluster(file: Path) -> None:
     assert (reboot["result"], never["next"], date["refusals"]) == ("refused", [], [])
 
 
+@pytest.mark.slow
 def test_yaml_output_can_be_applied(horae: Horae, file: Path) -> None:
     text = horae("crontab", "import", str(file), "--tz", "UTC", "-o", "yaml", exit_code=1).stdout
     assert [document["name"] for document in yaml.safe_load_all(text)] == ["backup", "date"]
@@ -155,6 +157,7 @@ def test_entry_that_would_run_something_else_is_rejected(line: str, options: tup
     assert remedy in item["refusals"][0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "options"),
     [
@@ -205,6 +208,7 @@ def test_directory_is_read_as_cron_reads_it(horae: Horae, tmp_path: Path) -> Non
     assert [job["name"] for job in json.loads(horae("job", "list").stdout)["items"]] == ["shop-clean"]
 
 
+@pytest.mark.slow
 def test_spool_file_runs_as_its_owner(horae: Horae, tmp_path: Path) -> None:
     (folder := tmp_path / "spool/cron/crontabs").mkdir(parents=True)
     (folder / "ada.l").write_text("@daily x\n")
@@ -212,6 +216,7 @@ def test_spool_file_runs_as_its_owner(horae: Horae, tmp_path: Path) -> None:
     assert json.loads(horae("job", "show", "x").stdout)["target"]["user"] == "ada.l"
 
 
+@pytest.mark.slow
 def test_notify_url_is_set_on_imported_jobs(horae: Horae) -> None:
     url = "http://127.0.0.1:9/x"
     horae("crontab", "import", "-", "--tz", "UTC", "--notify-url", url, input="RANDOM_DELAY=\n5 4 * * * /x\n")

@@ -45,6 +45,7 @@ def test_an_event_lasts_at_least_a_day(lines: tuple[str, ...], expected: list[st
     assert days(with_event("DTSTART;VALUE=DATE:20270101", *lines)) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "cause"),
     [

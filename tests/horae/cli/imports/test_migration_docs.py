@@ -26,6 +26,7 @@ def jobs(horae: Horae) -> dict[str, Any]:
     return {job["name"]: {name: value for name, value in job.items() if name not in NOT_COMPARED} for job in listed}
 
 
+@pytest.mark.slow
 def test_manifests_and_commands_create_the_same_jobs(horae: Horae) -> None:
     page = "migrate-from-celery-beat.md"
     [text] = blocks(page, "yaml")
@@ -40,6 +41,7 @@ def test_manifests_and_commands_create_the_same_jobs(horae: Horae) -> None:
     assert jobs(horae) == applied
 
 
+@pytest.mark.slow
 def test_crontab_guide_examples_import_a_job(horae: Horae) -> None:
     [commands] = blocks("migrate-from-crontab.md", "")
     for line in commands.splitlines():
@@ -50,6 +52,7 @@ def test_crontab_guide_examples_import_a_job(horae: Horae) -> None:
     assert jobs(horae)["backup"]["run_on"] == {"host": "web1"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("page", "entry"),
     [

@@ -74,6 +74,7 @@ def results(items: dict[str, Any]) -> dict[str, str]:
     return {name: item["result"] for name, item in items.items()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "second"), [("a", "b"), ("-", "-"), ("a", "a")])
 def test_same_program_in_another_directory_is_another_job(cluster: Cluster, first: str, second: str) -> None:
     cluster.load(SHOP, file=first)
@@ -132,6 +133,7 @@ def test_unnamed_standard_input_cannot_update_a_job(cluster: Cluster) -> None:
     cluster.horae("crontab", "import", "-", "--prune", "--yes", input="", exit_code=2)
 
 
+@pytest.mark.slow
 def test_reordering_and_inserting_lines_changes_no_job(cluster: Cluster) -> None:
     lines = ["0 1 * * * sync", "0 2 * * * sync", "0 2 * * * sync", "0 1 * * * sync --all"]
     cluster.load(*lines)
@@ -163,6 +165,7 @@ def test_changed_entry_updates_its_job(cluster: Cluster, lines: list[str], paths
     assert set(results(cluster.load(SHOP, *lines)).values()) == {"unchanged"}
 
 
+@pytest.mark.slow
 def test_edits_and_a_pause_survive_an_update(cluster: Cluster) -> None:
     cluster.load("A=1", "B=1", "C=1", "0 1 * * * backup")
     cluster.edit("backup", {"name": "db", "timeout_s": 60, "priority": 9, "target": {"env": {"B": None, "D": "1"}}})
@@ -174,6 +177,7 @@ def test_edits_and_a_pause_survive_an_update(cluster: Cluster) -> None:
     assert job["target"]["env"] == {"PATH": "/usr/bin:/bin", "A": "2", "D": "1"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("choice", "schedule"), [("keep", "0 3 * * *"), ("overwrite", "0 2 * * *")])
 def test_conflict_changes_nothing_until_it_is_resolved(cluster: Cluster, choice: str, schedule: str) -> None:
     cluster.load("0 1 * * * backup")
@@ -190,6 +194,7 @@ def test_conflict_changes_nothing_until_it_is_resolved(cluster: Cluster, choice:
     assert (job["schedule"], job["target"]["env"]["A"]) == (schedule, "1")
 
 
+@pytest.mark.slow
 def test_table_output_shows_the_diff(cluster: Cluster) -> None:
     cluster.load("0 1 * * * backup", SHOP)
     (file := cluster.folder / "crontab").write_text("0 2 * * * backup\n")
@@ -208,6 +213,7 @@ def test_job_apply_keeps_the_source(cluster: Cluster) -> None:
     assert cluster.load("0 1 * * * backup --all", exit_code=1)["backup"]["conflicts"][0]["path"] == "target"
 
 
+@pytest.mark.slow
 def test_disappeared_entry_is_deleted_only_by_prune(cluster: Cluster) -> None:
     cluster.load("@daily a", "@daily b")
     cluster.load("@daily c", file="other")
@@ -222,6 +228,7 @@ def test_disappeared_entry_is_deleted_only_by_prune(cluster: Cluster) -> None:
     assert cluster.commands() == ["c"]
 
 
+@pytest.mark.slow
 def test_prune_changes_nothing_after_an_error(cluster: Cluster) -> None:
     cluster.load("@daily a", "@daily b")
     cluster.load("@daily a", "@daily new", "@reboot d", flags="--prune --yes", exit_code=1)
@@ -231,6 +238,7 @@ def test_prune_changes_nothing_after_an_error(cluster: Cluster) -> None:
     assert cluster.commands() == ["a", "b"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["", "\n", "@daily a"])
 def test_empty_or_truncated_pipe_prunes_nothing(cluster: Cluster, text: str) -> None:
     cluster.load("@daily a", "@daily b", file="-", flags="--source web1")
@@ -239,6 +247,7 @@ def test_empty_or_truncated_pipe_prunes_nothing(cluster: Cluster, text: str) -> 
     assert cluster.commands() == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_directory_does_not_prune_the_files_that_it_skips(cluster: Cluster) -> None:
     cluster.load("@daily a", file="tabs/shop.old")
     arguments = ("crontab", "import", str(cluster.folder / "tabs"), "--tz", "UTC", "--prune", "--yes")
@@ -255,6 +264,7 @@ def test_job_of_a_broken_line_is_not_pruned(cluster: Cluster, typo: str) -> None
     assert cluster.jobs()["backup"]["version"] == 1
 
 
+@pytest.mark.slow
 def test_import_into_another_team_warns_about_the_first(cluster: Cluster) -> None:
     cluster.load("@daily a")
     assert any("default/a" in note for note in cluster.load("@daily a", flags="--team ops")["a"]["notes"])
@@ -271,6 +281,7 @@ def test_source_lifts_only_its_own_pause_and_never_pauses_a_job(cluster: Cluster
     assert cluster.load_job(exit_code=1)["result"] == "conflict"
 
 
+@pytest.mark.slow
 def test_source_can_add_and_remove_structured_fields(cluster: Cluster) -> None:
     http = {"type": "http", "url": "https://example.org/"}
     tls = {"ca_cert": "${secret:ca}"}
@@ -297,6 +308,7 @@ def with_passwords(password: str) -> list[str]:
     ]
 
 
+@pytest.mark.slow
 def test_names_and_sources_do_not_depend_on_credentials(cluster: Cluster) -> None:
     def visible(password: str) -> dict[str, Any]:
         cluster.load(*with_passwords(password))
@@ -308,6 +320,7 @@ def test_names_and_sources_do_not_depend_on_credentials(cluster: Cluster) -> Non
     assert visible("swordfish") == first
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", ["crontab", "-"])
 def test_jobs_with_unmasked_digests_are_recognised_and_lose_them(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, file: str

@@ -34,6 +34,7 @@ def test_table_output_lists_only_rejected_lines(horae: Horae) -> None:
     assert line.startswith("line 2 rejected: shedule: ") and "schedule" in line
 
 
+@pytest.mark.slow
 def test_retry_with_the_same_key_creates_no_duplicates(horae: Horae, tmp_path: Path) -> None:
     file = tmp_path / "jobs.ndjson"
     file.write_text(lines(*(GOOD % number for number in range(LINES_MAX + 2))))

@@ -26,6 +26,7 @@ def results(result: Any) -> dict[str, str]:
     return {item["name"]: item["result"] for item in json.loads(result.stdout)["items"]}
 
 
+@pytest.mark.slow
 def test_selection(horae: Horae, server: Server, jobs: None) -> None:
     for flags, names in [
         ("-l env=prod", "ab"),
@@ -77,6 +78,7 @@ def test_unknown_name_does_not_stop_the_others(horae: Horae, server: Server, job
     assert "not found" in result.stderr and "\x1b[2J" not in result.stderr
 
 
+@pytest.mark.slow
 def test_rate_limit_is_waited_out_and_an_outage_is_reported(
     horae: Horae, server: Server, jobs: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:

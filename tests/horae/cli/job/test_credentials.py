@@ -60,6 +60,7 @@ def crontab(tmp_path: Path) -> Path:
     return tmp_path / "crontab"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("output", ["table", "json"])
 def test_import_names_its_credentials_without_showing_them(horae: Horae, crontab: Path, output: str) -> None:
     text = horae("crontab", "import", str(crontab), "--tz", "UTC", "-o", output).output

@@ -36,6 +36,7 @@ def applied(horae: Horae, manifest: str) -> tuple[float, int]:
     return shown["timeout_s"], shown["version"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("target", "timeout_s"), [(COMMAND, 3600), (CONTAINER, 3600), (KUBERNETES, 3600), (HTTP, 60), (GRPC, 60)]
 )
@@ -45,6 +46,7 @@ def test_new_job(client: Client, horae: Horae, target: dict[str, Any], timeout_s
     assert applied(horae, json.dumps(job(target))) == (timeout_s, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("stored", "target", "timeout_s"),
     [
@@ -66,6 +68,7 @@ def test_patch_keeps_the_timeout_unless_it_resets_it(client: Client) -> None:
     assert [client.patch_job(job_id, patch)["timeout_s"] for patch in patches] == [60, 3600, 3600, 60]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("notify", [None, SIGNED], ids=["put", "patch"])
 def test_file_that_relied_on_the_old_default_changes_nothing(client: Client, horae: Horae, notify: Any) -> None:
     client.put_job(job(COMMAND, timeout_s=60, notify=notify))
@@ -76,6 +79,7 @@ def test_file_that_relied_on_the_old_default_changes_nothing(client: Client, hor
     assert applied(horae, json.dumps(manifest | {"timeout_s": "1h"})) == (3600, 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("timeout_s", "other_s"), [(60, 3600), (3600, 60)])
 def test_export_restores_either_default(client: Client, horae: Horae, timeout_s: float, other_s: float) -> None:
     client.put_job(job(COMMAND, timeout_s=timeout_s))
@@ -86,6 +90,7 @@ def test_export_restores_either_default(client: Client, horae: Horae, timeout_s:
     assert applied(horae, exported) == (timeout_s, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("stored", "flags", "timeout_s"),
     [

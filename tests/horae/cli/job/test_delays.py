@@ -2,10 +2,13 @@
 
 import json
 
+import pytest
+
 from node.base.clock import unix_ms
 from tests.support.horae.cli import Horae, create, shown_job
 
 
+@pytest.mark.slow
 def test_run_in_creates_and_moves_a_job(horae: Horae) -> None:
     horae("job", "create", "--name", "once", "--run-in", "3d", "--noop")
     job = shown_job(horae, "once")

@@ -37,6 +37,7 @@ def editor(monkeypatch: pytest.MonkeyPatch) -> Editor:
     return script
 
 
+@pytest.mark.slow
 def test_real_editor_changes_the_job_and_keeps_its_secret(horae: Horae, server: Server, tmp_path: Path) -> None:
     flags = ("--name", "a", "--schedule", "@every 5s", "--url", "http://a.example", "--signing-secret-file", "-")
     horae("job", "create", *flags, input="first-signing-secret")
@@ -47,6 +48,7 @@ def test_real_editor_changes_the_job_and_keeps_its_secret(horae: Horae, server: 
     assert list(tmp_path.glob("horae-edit-*")) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [lambda text: None, lambda text: "", lambda text: text + "# a comment\n"])
 def test_unchanged_or_empty_file_cancels(horae: Horae, editor: Editor, step: Step) -> None:
     create(horae)

@@ -75,6 +75,7 @@ def test_failure_shows_local_times_and_the_end_of_the_log(horae: Horae, server: 
     assert "unavailable" in explain(horae)["exit_code"]["log_tail"][0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["two words", "-rf", "it's $(id)"])
 def test_resume_and_backfill_remedies_work_for_any_name(horae: Horae, server: Server, name: str) -> None:
     job = server.backend.create_job(name=name)
@@ -118,6 +119,7 @@ def test_cancelling_the_blocking_run_ends_an_overlap(horae: Horae, server: Serve
     assert not server.backend.run(parked).parked
 
 
+@pytest.mark.slow
 def test_timeout_and_secret_remedies_fix_the_job_and_redrive_its_run(horae: Horae, server: Server) -> None:
     job = server.backend.create_job(target=HTTP | {"headers": {"X-Key": "${secret:key}"}}, max_retries=0, timeout_s=2)
     follow(horae, explain(horae)["missing_secret"], input="value\n")
@@ -127,6 +129,7 @@ def test_timeout_and_secret_remedies_fix_the_job_and_redrive_its_run(horae: Hora
     assert server.backend.jobs()[0].timeout_s == 4 and server.backend.run(run).state is RunState.QUEUED
 
 
+@pytest.mark.slow
 def test_grant_remedy_ignores_commands_in_a_targets_text(horae: Horae, server: Server) -> None:
     job = server.backend.create_job(target=HTTP, max_retries=0)
     run = server.backend.fire(job)
@@ -139,6 +142,7 @@ def test_grant_remedy_ignores_commands_in_a_targets_text(horae: Horae, server: S
     assert server.backend.run(run).state is RunState.QUEUED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("code", "fields"),
     [
@@ -165,6 +169,7 @@ def test_quarantine_is_explained_and_released(horae: Horae, server: Server, monk
     assert "released" in explain(horae, "--at", instant(NOW_MS + 2 * TICK_MS))["quarantined"]["message"]
 
 
+@pytest.mark.slow
 def test_capacity_causes(horae: Horae, server: Server) -> None:
     server.backend.create_job(target=HTTP)
     assert explain(horae).keys() == {"target_type_down"}
@@ -188,6 +193,7 @@ def test_drained_worker_is_not_reported_as_broken(horae: Horae, server: Server) 
     assert finding["commands"] == ["horae cluster workers"]
 
 
+@pytest.mark.slow
 def test_slot_reserve_and_slow_target_limit(horae: Horae, server: Server) -> None:
     add_node(server, slots=4)
     server.backend.create_job(target=HTTP, max_retries=0)
@@ -200,6 +206,7 @@ def test_slot_reserve_and_slow_target_limit(horae: Horae, server: Server) -> Non
     assert explain(horae, "--run", throttled).keys() == {"slow_target"}
 
 
+@pytest.mark.slow
 def test_calls_that_wait_for_their_destination_are_not_blamed_on_slots(horae: Horae, server: Server) -> None:
     add_node(server, slots=4)
     server.backend.create_job(target=HTTP)
@@ -236,6 +243,7 @@ def test_a_run_of_another_job_is_not_explained(horae: Horae, server: Server) -> 
     horae("job", "explain", "beat", "--run", other, "--at", "07:00", exit_code=2)
 
 
+@pytest.mark.slow
 def test_a_deleted_job_is_named_in_the_dead_list_and_explained_by_id(horae: Horae, server: Server) -> None:
     job_id = server.backend.create_job()
     server.backend.exhaust(server.backend.fire(job_id))

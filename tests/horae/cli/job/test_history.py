@@ -25,6 +25,7 @@ def test_an_edit_is_listed_compared_and_undone(horae: Horae, tmp_path: Path) -> 
     assert [(row[0], row[3]) for row in rows] == [("3", "rollback"), ("2", "edit"), ("1", "create")]
 
 
+@pytest.mark.slow
 def test_a_selection_never_shortens_a_pause(horae: Horae) -> None:
     early, middle, late = (f"{year}-01-01T00:00:00.000Z" for year in (2033, 2034, 2035))
     for name in "abcd":

@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 import yaml
 
 from tests.support.horae.cli import Horae, shown_job
@@ -13,6 +14,7 @@ def apply(horae: Horae, manifest: object, *options: str) -> str:
     return horae("job", "apply", "-f", "-", *options, input=json.dumps(manifest)).output
 
 
+@pytest.mark.slow
 def test_epoch_job_survives_its_old_file_an_update_and_an_export(horae: Horae) -> None:
     apply(horae, JOB | {"interval_mode": "epoch"})
     before = shown_job(horae, "a")

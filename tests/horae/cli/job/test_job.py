@@ -16,6 +16,7 @@ def names(horae: Horae, *options: str) -> list[str]:
     return [job["name"] for job in json.loads(horae("job", "list", *options).stdout)["items"]]
 
 
+@pytest.mark.slow
 def test_list_filters_select_jobs(horae: Horae) -> None:
     body = {"name": "nightly-report", "schedule": "@every 9s", "target": {"type": "noop"}, "labels": {"tier": "gold"}}
     horae("job", "apply", "-f", "-", input=json.dumps(body))
@@ -89,6 +90,7 @@ def test_list_prints_json_in_a_pipe_and_a_table_on_request(horae: Horae) -> None
     assert horae("job", "list", "-o", "wide").stdout.split()[-3:] == ["noop", job_id, "-"]
 
 
+@pytest.mark.slow
 def test_list_and_show_report_health_and_the_last_error(horae: Horae, server: Server) -> None:
     job_id = create(horae, "--max-retries", "0", "--timeout", "31622400")["job_id"]
     create(horae, "--team", "other")
@@ -127,6 +129,7 @@ def test_show_includes_run_statistics(horae: Horae, server: Server) -> None:
 NINE = ("job", "create", "--name", "x", "--schedule", "@every 9s", "--noop")
 
 
+@pytest.mark.slow
 def test_create_sets_notification_options(horae: Horae) -> None:
     options = ("--notify-url", "http://127.0.0.1:9/x")
     job_id = create(horae, *options)["job_id"]
@@ -140,6 +143,7 @@ def test_create_sets_notification_options(horae: Horae) -> None:
         assert "--notify-url" in horae(*NINE, *alone, exit_code=2).stderr
 
 
+@pytest.mark.slow
 def test_list_is_paginated(horae: Horae) -> None:
     for name in "abc":
         horae("job", "create", "--name", name, "--schedule", "@every 5s", "--noop")
@@ -200,6 +204,7 @@ def test_a_job_is_paused_and_resumed(horae: Horae, server: Server) -> None:
     assert "not effective yet" in horae("job", "delete", "beat").stderr
 
 
+@pytest.mark.slow
 @pytest.mark.plants_bug
 def test_release_reports_a_job_that_is_not_quarantined(horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
@@ -211,6 +216,7 @@ def test_release_reports_a_job_that_is_not_quarantined(horae: Horae, server: Ser
     assert horae("job", "release", "beat").stderr == ""
 
 
+@pytest.mark.slow
 def test_mistyped_name_suggests_close_ones(horae: Horae) -> None:
     create(horae, "--name", "nightly-report")
     for text in ("nightly-reprot", "mightly-report", "nightl-yreport", "report"):
@@ -218,6 +224,7 @@ def test_mistyped_name_suggests_close_ones(horae: Horae) -> None:
     assert "Did you mean" not in horae("job", "show", "backup", exit_code=1).stderr
 
 
+@pytest.mark.slow
 def test_source_filter_accepts_the_name_given_to_the_import(horae: Horae) -> None:
     sources = {
         "a": "kubernetes:prod:default",
@@ -233,6 +240,7 @@ def test_source_filter_accepts_the_name_given_to_the_import(horae: Horae) -> Non
         assert names(horae, "--source", source) == [name]
 
 
+@pytest.mark.slow
 def test_saving_a_secret_reference_in_args_gives_a_warning(horae: Horae) -> None:
     args, options = '{"key": "${secret:key}"}', ("--schedule", "@every 5s", "--noop")
     manifest = {"name": "c", "schedule": "@every 5s", "target": {"type": "noop"}, "args": json.loads(args)}

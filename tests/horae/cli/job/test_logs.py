@@ -15,6 +15,7 @@ from tests.support.httpapi.threaded import Server
 OnStart = Callable[[Callable[[str], Any]], None]
 
 
+@pytest.mark.slow
 def test_latest_started_run_is_printed(horae: Horae, server: Server) -> None:
     backend, job_id = server.backend, create(horae, "--max-retries", "1")["job_id"]
     assert "no run that started" in horae("job", "logs", "beat", exit_code=1).stderr
@@ -149,6 +150,7 @@ def test_run_on_all_nodes(horae: Horae, server: Server, on_start: OnStart) -> No
     assert horae("job", "logs", "beat", "--failed").stdout == "==> n1 <==\nbroken\n"
 
 
+@pytest.mark.slow
 def test_cause_of_the_printed_attempt_is_shown(horae: Horae, server: Server) -> None:
     run_id = server.backend.fire(create(horae, "--max-retries", "1")["job_id"])
     for detail in ("exit code 3", "exit code 4"):

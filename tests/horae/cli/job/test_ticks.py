@@ -2,11 +2,14 @@
 
 import json
 
+import pytest
+
 from tests.support.horae.cli import Horae
 
 TICKS = ("job", "ticks", "pay", "--from", "2030-12-01T00:00:00Z", "-n", "1")
 
 
+@pytest.mark.slow
 def test_ticks_follow_the_calendars(horae: Horae) -> None:
     horae("calendar", "set", "off", "--day", "2030-12-25")
     schedule = ("--schedule", "0 9 25 * *", "--tz", "Europe/Berlin", "--exclude-calendar", "off")

@@ -91,6 +91,7 @@ def test_misuse_is_reported(horae: Horae) -> None:
         assert mentioned in horae("job", "update", "a", *flags.split(), exit_code=exit_code).stderr
 
 
+@pytest.mark.slow
 def test_secrets_are_kept_and_replaced_independently(horae: Horae, server: Server) -> None:
     notify = {"url": "https://n.example/", "signing_secret": SECRET}
     apply(horae, target=TARGET | {"signing_secret": SECRET}, notify=notify)
@@ -113,6 +114,7 @@ def test_secrets_are_kept_and_replaced_independently(horae: Horae, server: Serve
     assert (job.target.env, job.notify.signing_secret) == ({"A": "b"}, OTHER_SECRET)
 
 
+@pytest.mark.slow
 def test_concurrent_change_is_kept(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
     apply(horae)
     make_changes = AsyncClient.make_changes
@@ -126,6 +128,7 @@ def test_concurrent_change_is_kept(horae: Horae, monkeypatch: pytest.MonkeyPatch
     assert manifest_of(shown_job(horae, "a")) == JOB | {"priority": 9, "timeout_s": 9}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before", "after"), [(3, 0), (2, 2)])
 def test_at_most_once_drops_the_default_retries_and_warns_of_others(horae: Horae, before: int, after: int) -> None:
     apply(horae, max_retries=before)

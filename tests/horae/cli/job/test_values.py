@@ -14,6 +14,7 @@ UNQUOTED = f'{{"name": "a", {HEAD}, "success_codes": 200, "headers": {{"X-Versio
 READERS = [("job", "create", "-f", "-"), ("job", "batch", "-"), ("job", "apply", "-f", "-")]
 
 
+@pytest.mark.slow
 @each_saved_form
 @pytest.mark.parametrize("command", READERS, ids=" ".join)
 def test_unquoted_value_in_a_text_field_is_that_text(horae: Horae, command: tuple[str, ...], save: Save) -> None:
@@ -54,6 +55,7 @@ def test_batch_refuses_only_the_line_whose_number_would_change(horae: Horae) -> 
     assert alone.stderr == "0 created, 0 existing, 1 rejected\n"
 
 
+@pytest.mark.slow
 def test_exported_strings_apply_unchanged(horae: Horae) -> None:
     args = ["01234", "1.10", "1234e56", "+4930123456", "0o17", 1e-7, 1e22]
     create(horae, "--args", json.dumps(args))
@@ -63,6 +65,7 @@ def test_exported_strings_apply_unchanged(horae: Horae) -> None:
     assert shown_job(horae, "beat")["args"] == args
 
 
+@pytest.mark.slow
 @each_saved_form
 def test_edit_survives_an_editor_that_changes_the_encoding(
     horae: Horae, monkeypatch: pytest.MonkeyPatch, save: Save

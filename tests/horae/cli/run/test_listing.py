@@ -25,6 +25,7 @@ def runs(horae: Horae, server: Server) -> list[str]:
     return [succeeded, retrying, server.backend.fire(other)]
 
 
+@pytest.mark.slow
 def test_each_option_filters_the_runs_of_all_jobs(horae: Horae, runs: list[str]) -> None:
     expected = {
         "": {0, 1, 2},
@@ -46,6 +47,7 @@ def test_each_option_filters_the_runs_of_all_jobs(horae: Horae, runs: list[str])
     assert horae("run", "list", "--node", "n2", "-o", "table").stdout == "No runs found.\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("width", [80, 200])
 def test_table_fits_the_terminal_and_cuts_nothing_off(
     horae: Horae, runs: list[str], width: int, monkeypatch: pytest.MonkeyPatch
@@ -58,6 +60,7 @@ def test_table_fits_the_terminal_and_cuts_nothing_off(
     assert "nightly-billing-report succeeded 2026-11-30 01:00:05 UTC 4ms 1.0s" in words
 
 
+@pytest.mark.slow
 def test_narrow_table_omits_columns_to_keep_one_line_per_run(
     horae: Horae, runs: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -95,6 +98,7 @@ def test_all_pages_are_listed_as_json_and_as_csv(
     horae("run", "list", "--all", "--watch", exit_code=2)
 
 
+@pytest.mark.slow
 def test_csv_cells_cannot_become_formulas(horae: Horae, server: Server) -> None:
     cells = {"=1+1": "'=1+1", "+1": "'+1", " -1": "' -1", "@a": "'@a", "\t=1": "'\t'=1", "a;=1": "a;'=1"}
     cells |= {"\uff1d1": "'\uff1d1", "\x1b[2J": " [2J", 'a,"b"\n吉田': 'a,"b"\n吉田'}
@@ -106,6 +110,7 @@ def test_csv_cells_cannot_become_formulas(horae: Horae, server: Server) -> None:
     assert {row["job_name"] for row in rows} == {"'=SUM(A1)"}
 
 
+@pytest.mark.slow
 def test_deleted_job_is_found_by_its_name(horae: Horae, server: Server) -> None:
     def run_and_delete(team: str) -> tuple[str, str]:
         job_id = create(horae, "--team", team)["job_id"]

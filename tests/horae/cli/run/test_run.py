@@ -10,6 +10,7 @@ from tests.support.horae.cli import Horae, create
 from tests.support.httpapi.threaded import Server
 
 
+@pytest.mark.slow
 def test_runs_are_filtered_and_shown_with_their_attempts(horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
     first, second = (server.backend.fire(job_id) for _ in range(2))
@@ -97,6 +98,7 @@ def test_dead_runs_are_listed_and_redriven(horae: Horae, server: Server) -> None
     horae("run", "redrive", exit_code=2)
 
 
+@pytest.mark.slow
 def test_bulk_redrive_continues_past_rejected_runs(
     horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -110,6 +112,7 @@ def test_bulk_redrive_continues_past_rejected_runs(
     assert "Run `horae run redrive RUN_ID` to see the reason." in result.stderr
 
 
+@pytest.mark.slow
 def test_runs_of_a_deleted_job_are_found_by_job_id(horae: Horae) -> None:
     job_id = create(horae)["job_id"]
     run_id = json.loads(horae("job", "run", "beat").stdout)["run_id"]
@@ -149,6 +152,7 @@ def test_job_is_listed_as_finished_after_its_last_run(horae: Horae, server: Serv
         assert {job["name"] for job in json.loads(horae("job", "list", *flags).stdout)["items"]} == names
 
 
+@pytest.mark.slow
 def test_follow_into_a_closed_pipe_logs_no_traceback(
     horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -73,6 +73,7 @@ def test_a_slow_node_is_not_reported_as_unreachable(horae: Horae, monkeypatch: p
     assert "Cannot reach" not in message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["job list", "doctor", "login"])
 @pytest.mark.parametrize(("scheme", "exit_code"), [("http", 3), ("socks5", 2)])
 def test_unusable_proxy_is_named_and_spares_a_local_node(

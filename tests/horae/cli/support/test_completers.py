@@ -39,6 +39,7 @@ def test_commands_and_options_are_completed(complete: Complete) -> None:
     assert complete("job", "list", "--state", "p") == ["paused"]
 
 
+@pytest.mark.slow
 def test_job_names_are_completed(complete: Complete, horae: Horae) -> None:
     for name in ("beat", "bell", "two words", "other", "be;id", "be$(id)", "--all"):
         horae("job", "create", "--name", name, "--schedule", "@every 5s", "--noop")

@@ -177,6 +177,7 @@ def test_bootstrap_defaults_to_the_secret_of_the_machines_node(config: Path) -> 
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_context", [True, False])
 def test_token_reaches_unlisted_servers_that_its_own_ca_verifies(
     has_context: bool, config: Path, ca: Authority, start: Start, down: str
@@ -211,6 +212,7 @@ def trust(authority: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("horae_sdk._requests.system_cas", lambda: ssl.create_default_context(cafile=authority.file))
 
 
+@pytest.mark.slow
 def test_token_reaches_no_server_that_its_own_ca_has_not_verified(
     tmp_path: Path, ca: Authority, start: Start, down: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -27,6 +27,7 @@ def request(flags: str) -> dict[str, Any]:
     return body
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("flags", "target"),
     [
@@ -83,6 +84,7 @@ def test_flags_build_a_target(flags: str, target: dict[str, Any]) -> None:
     assert request(flags)["target"] == target
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("flags", "fields"),
     [
@@ -141,6 +143,7 @@ def test_misused_flags_are_usage_errors(flags: str, mentioned: str) -> None:
         request(flags)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flag", ["--command", "--image a --command", "--image a --entrypoint"])
 def test_unquoted_shell_operators_are_refused(flag: str) -> None:
     for rest in (
@@ -176,6 +179,7 @@ def test_quoted_and_escaped_operators_are_arguments(text: str, words: list[str])
     assert request(f"--command {shlex.quote(text)}")["target"]["argv"] == words
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "script", ["echo start && touch done", r"""echo "it's $HOME" \\ '\"' `pwd` >done""", "echo \\\n a\ntouch done"]
 )

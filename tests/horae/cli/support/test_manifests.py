@@ -139,6 +139,7 @@ def test_unreadable_file_does_not_hide_the_others(tmp_path: Path) -> None:
     assert "no files" in read_manifests([str(tmp_path / "empty")])[1][0]
 
 
+@pytest.mark.slow
 def test_oversized_file_is_rejected(tmp_path: Path) -> None:
     with (tmp_path / "jobs.yaml").open("wb") as file:
         file.truncate(FILE_BYTES_MAX + 1)

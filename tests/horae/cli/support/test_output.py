@@ -35,6 +35,7 @@ def test_only_state_columns_are_coloured() -> None:
     assert fields([("name", "dead"), ("state", "dead")]) == f"name   dead\nstate  {red}dead\x1b[0m"
 
 
+@pytest.mark.slow
 def test_colours_are_omitted_in_pipes_and_with_no_color(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
     horae("job", "create", "--name", "beat", "--schedule", "@every 5s", "--noop")
     horae("job", "pause", "beat")

@@ -84,6 +84,7 @@ def stop_after(monkeypatch: pytest.MonkeyPatch, pauses: int, between: Callable[[
     monkeypatch.setattr(watch, "_pause", pause)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [

@@ -46,6 +46,7 @@ async def test_bootstrap_token_from_a_jumped_clock_is_valid_only_during_the_alar
     assert (await backend.service.tokens.authenticate(token)).role == "admin"
 
 
+@pytest.mark.slow
 async def test_accepted_jump_expires_nothing(
     backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -34,6 +34,7 @@ async def test_purge_refuses_a_live_or_unknown_node(pair: Pair, node: str, statu
     assert (await pair.clients["n2"].post("/v1/cluster:purge", json={"node": node})).status == status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "path", "body"),
     [

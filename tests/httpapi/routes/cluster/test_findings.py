@@ -235,6 +235,7 @@ async def test_team_is_not_blamed_for_overdue_ticks_while_no_node_is_live(backen
     ]
 
 
+@pytest.mark.slow
 async def test_overdue_ticks_of_one_team_hide_no_others(backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.cluster.diagnosis.SWEEP_ROWS_MAX", 3)
     task, jobs = {"type": "task", "application": "shop", "task": "mail"}, {}

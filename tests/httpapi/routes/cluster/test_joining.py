@@ -122,6 +122,7 @@ async def test_id_passes_only_to_the_address_of_a_member_that_is_down(api: TestC
     assert (same["node"], same["down"], other["node"], other["down"]) == ("n2", [], "n3", ["n2"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", [{"raft": "b"}, {"raft": ""}, {"node": "../N"}, {"node": "n2\n"}])
 async def test_invalid_request_does_not_spend_the_token(api: TestClient, fields: dict[str, str]) -> None:
     invitation = await invite(api)

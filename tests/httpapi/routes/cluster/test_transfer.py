@@ -8,6 +8,7 @@ from tests.support.httpapi.fixtures import Pair
 from tests.support.httpapi.problems import assert_field_error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @pytest.mark.parametrize("body", [None, {}, {"to": "n2"}])
 async def test_transfer_is_forwarded_to_the_leader(pair: Pair, node: str, body: object) -> None:

@@ -139,6 +139,7 @@ async def test_client_that_does_not_read_gets_an_incomplete_response(
             await response.read()
 
 
+@pytest.mark.slow
 async def test_request_is_read_even_if_results_are_not(api: TestClient) -> None:
     """A client that sends everything before it reads must not deadlock."""
     body = "\n".join(line(f"job-{number}") for number in range(2_000))
@@ -252,6 +253,7 @@ async def test_long_line_in_one_chunk_is_rejected() -> None:
     assert isinstance(error, TooLarge)
 
 
+@pytest.mark.slow
 async def test_reading_a_line_in_many_chunks_takes_linear_time() -> None:
     """A chunk's cost must not grow with the line's length so far, as it would if the line were copied."""
     pieces = [b"y"] * 2_000

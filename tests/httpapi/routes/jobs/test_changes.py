@@ -19,6 +19,7 @@ async def get_job(api: TestClient, job_id: str) -> dict[str, Any]:
     return body
 
 
+@pytest.mark.slow
 async def test_put_replaces_the_whole_definition(api: TestClient) -> None:
     job_id = (await create_job(api, labels={"a": "b"}))["job_id"]
     response = await api.put(f"/v1/jobs/{job_id}", json=JOB | {"args": 1}, headers={"If-Match": '"1"'})
@@ -80,6 +81,7 @@ async def test_patch_can_change_the_target_type(api: TestClient) -> None:
     assert (response.status, (await response.json())["target"]) == (200, {"type": "noop"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("patch", "path"),
     [([], ""), ({"nmae": "x"}, "nmae"), ({"name": None}, "name"), ({"idempotency_key": "k"}, "idempotency_key")],
@@ -129,6 +131,7 @@ def test_merge_patch_follows_rfc_7396() -> None:
         assert merge(target, patch) == result
 
 
+@pytest.mark.slow
 async def test_job_is_paused_and_resumed(api: TestClient) -> None:
     created = await create_job(api)
     path = f"/v1/jobs/{created['job_id']}"
@@ -162,6 +165,7 @@ async def test_pause_with_the_same_key_is_applied_once(api: TestClient) -> None:
     assert (await api.post(f"{path}:pause", json={"reason": "other"}, headers=key)).status == 409
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("verb", "body", "path"),
     [

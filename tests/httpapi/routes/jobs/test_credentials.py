@@ -30,6 +30,7 @@ async def refused_paths(response: Any) -> list[str]:
     return [error["path"] for error in problem["errors"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", [BASIC, BEARER, GRPC, COMMAND], ids=["basic", "bearer", "grpc", "command"])
 async def test_credentials_are_never_shown_and_survive_every_edit(
     api: TestClient, backend: Backend, target: Json
@@ -54,6 +55,7 @@ async def test_placeholders_cannot_create_a_job(api: TestClient, backend: Backen
     assert len(backend.jobs()) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("target", "edit", "path"),
     [

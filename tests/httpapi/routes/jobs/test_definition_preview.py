@@ -21,6 +21,7 @@ def days(preview: dict[str, Any]) -> list[int]:
     return [int(tick[8:10]) for tick in preview["ticks"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_new", [True, False])
 @pytest.mark.parametrize(
     ("fields", "expected"),

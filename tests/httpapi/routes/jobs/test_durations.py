@@ -22,6 +22,7 @@ async def errors(api: TestClient, body: Any, path: str = "/v1/jobs") -> dict[str
     return {error["path"]: error["message"] for error in (await send(api, "POST", path, body, status=422))["errors"]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("run_in", "delay_ms"), [("3d", 3 * DAY_MS), (1.5, 1500), ("90", 90_000), (0, 0)])
 async def test_run_in_becomes_run_at(api: TestClient, run_in: Any, delay_ms: int) -> None:
     created = await send(api, "POST", "/v1/jobs", ONCE | {"run_in": run_in}, status=201)
@@ -68,6 +69,7 @@ async def test_run_in_excludes_other_times(empty_api: ClientSession, other: dict
     assert list(await errors(empty_api, ONCE | other)) == ["run_in"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "value", ["3 days", "1mo", "-1s", "1e999", "", "9" * 1000, True, ["1s"]], ids=lambda v: str(v)[:8]
 )
@@ -107,6 +109,7 @@ def test_only_duration_fields_are_converted() -> None:
     assert with_durations(JobRequest, {"target": {"type": []}}) == {"target": {"type": []}}
 
 
+@pytest.mark.slow
 async def test_openapi_offers_text_in_requests_only(api: TestClient) -> None:
     schemas = (await send(api, "GET", "/openapi.json"))["components"]["schemas"]
     for schema, field in (("JobRequest", "run_in"), ("Notify", "late_s"), ("DrainBody", "deadline_s")):

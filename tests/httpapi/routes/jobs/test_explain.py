@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import pytest
 from aiohttp.test_utils import TestClient
 
 from node.base.clock import instant
@@ -14,6 +15,7 @@ async def explain(api: TestClient, job_id: str, **query: str) -> dict[str, Any]:
     return await response.json()
 
 
+@pytest.mark.slow
 async def test_archived_and_expired_ticks(api: TestClient, backend: Backend) -> None:
     job = await backend.create_job(max_retries=0, keep_days=1)
     dead = backend.exhaust(backend.fire(job))

@@ -52,6 +52,7 @@ async def test_mode_is_null_until_it_matters(api: TestClient) -> None:
     assert (await send(api, "PATCH", PATH, {"schedule": "@daily"}))["interval_mode"] is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "status"),
     [

@@ -186,6 +186,7 @@ async def test_delete_honours_if_match(api: TestClient) -> None:
     assert (await api.get(path)).status == 404
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("headers", [{}, {"If-Match": "*"}, {"If-Match": "1"}])
 async def test_delete_accepts_a_missing_wildcard_or_unquoted_if_match(api: TestClient, headers: dict[str, str]) -> None:
     path = f"/v1/jobs/{(await create_job(api))['job_id']}"

@@ -35,6 +35,7 @@ async def names(api: TestClient, query: str) -> list[str]:
     return [job["name"] for job in (await response.json())["items"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "expected"),
     [

@@ -64,6 +64,7 @@ def before_next_write(backend: Backend, action: Callable[[], Awaitable[Any]]) ->
     backend.log.propose = propose
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     ["r-1", "a/b", "a/runs", "a:b", "a:pause", "100%", "%2F", "a b", "a+b?#", ".", "..", "{x}", "größe/名", AN_ID],
@@ -173,6 +174,7 @@ async def test_concurrent_puts_create_one_job(pair: Pair) -> None:
     assert [job.version for job in pair.n1.jobs()] == [10]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("exists", "other", "mine", "status", "names"),
     [
@@ -194,6 +196,7 @@ async def test_write_that_is_overtaken(
     assert sorted(job.name for job in pair.n1.jobs()) == names
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after_completion", ["keep", "delete"])
 @pytest.mark.parametrize("later_s", [1, 3600])
 async def test_repeated_put_does_not_run_a_one_off_again(
@@ -256,6 +259,7 @@ async def test_retried_put_does_not_undo_a_later_change(api: TestClient) -> None
     assert await call(api, "PUT", "r", reminder(20), {"Idempotency-Key": "move"}) == (200, moved)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after_completion", ["keep", "delete"])
 async def test_retried_put_with_a_delay_neither_moves_nor_repeats_the_run(
     api: TestClient, backend: Backend, after_completion: str
@@ -271,6 +275,7 @@ async def test_retried_put_with_a_delay_neither_moves_nor_repeats_the_run(
     assert (status, again["version"], again["next_run_at"]) == (200, 2, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("method", "path"), [("POST", ""), ("PUT", "r")])
 @pytest.mark.parametrize("later_s", [0, 3600])
 async def test_key_of_a_deleted_job(api: TestClient, backend: Backend, method: str, path: str, later_s: int) -> None:
@@ -286,6 +291,7 @@ async def test_key_of_a_deleted_job(api: TestClient, backend: Backend, method: s
     assert (status, job["job_id"], backend.jobs()) == (200, job_id, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timing", [{"run_in": "10s"}, {"schedule": "@every 5s", "max_runs": 1}])
 async def test_key_of_a_completed_job_outlives_its_run(api: TestClient, backend: Backend, timing: dict) -> None:
     body = {"name": "r", "target": {"type": "noop"}, "after_completion": "delete"} | timing
@@ -310,6 +316,7 @@ async def guarded(backend: Backend) -> AsyncIterator[TestClient]:
         yield client
 
 
+@pytest.mark.slow
 async def test_team_token_defaults_to_its_team(guarded: TestClient, backend: Backend) -> None:
     api = guarded
     await backend.create_job(name="a")
@@ -372,6 +379,7 @@ async def test_batch_delete(api: TestClient, backend: Backend) -> None:
     assert [job.name for job in backend.jobs()] == ["c"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", [":batchGet", ":batchDelete"])
 @pytest.mark.parametrize(
     ("body", "path"),

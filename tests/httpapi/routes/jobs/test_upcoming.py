@@ -34,6 +34,7 @@ async def test_invalid_window_is_rejected(empty_api: ClientSession, within: str)
     assert_field_error(await response.json(), "within", "1s", "7d")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("within", "count"), [("1200", 2), ("1200s", 2), ("20m", 2), ("1h", 6), ("", 6)])
 async def test_window_limits_the_ticks(api: TestClient, within: str, count: int) -> None:
     await api.post("/v1/jobs", json=NOOP | {"name": "a"})

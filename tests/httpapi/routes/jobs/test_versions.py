@@ -126,6 +126,7 @@ async def test_explain_names_only_the_edit_that_failures_began_with(
     assert advised == ([] if good_version is None else [good_version])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "until", ["soon", "", "0s", "-1h", "9" * 400 + "d", "2001-01-01T00:00:00Z", "9999-01-01T00:00:00"]
 )
@@ -164,6 +165,7 @@ async def test_a_late_leader_resumes_each_job_at_the_end_of_its_pause(
         assert [(run.reason, run.count) for run in view.runs_of_job(jobs[1]).items] == [("paused", 1)]
 
 
+@pytest.mark.slow
 async def test_teams_take_turns_to_be_resumed(
     api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -9,6 +9,7 @@ from aiohttp.test_utils import TestClient
 from httpapi.formats.job_warnings import SECRET_IN_ARGS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("args", "warnings"),
     [
@@ -34,6 +35,7 @@ async def test_saving_a_job_returns_its_warnings(api: TestClient, args: Any, war
     assert "warnings" not in await (await api.post(f"{path}:pause", json={})).json()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("schedule", "advice"),
     [

@@ -21,6 +21,7 @@ async def run_on_n2(pair: Pair, output: bytes = b"") -> str:
     return pair.n2.finish(await pair.queued_run(), output)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_any_node_returns_the_log(pair: Pair, node: str) -> None:
     run_id = await run_on_n2(pair, "grüße\n".encode() * 1_400_000)
@@ -34,6 +35,7 @@ async def test_any_node_returns_the_log(pair: Pair, node: str) -> None:
         assert response.headers["X-Content-Type-Options"] == "nosniff"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_long_log_is_whole_unless_the_request_limits_it(pair: Pair, node: str) -> None:
     output = b"line\n" * 1_000_000
@@ -51,6 +53,7 @@ async def test_binary_output_is_returned_unchanged(pair: Pair) -> None:
     assert await (await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")).read() == output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_attempt_without_output_has_an_empty_log(pair: Pair, node: str) -> None:
     run_id = await run_on_n2(pair)
@@ -60,6 +63,7 @@ async def test_attempt_without_output_has_an_empty_log(pair: Pair, node: str) ->
         assert (response.headers["Horae-Attempt"], response.headers["Horae-Log-Truncated"]) == ("1", "false")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_log_of_an_unknown_attempt_or_run_returns_404(pair: Pair, node: str) -> None:
     run_id = await run_on_n2(pair)
@@ -116,6 +120,7 @@ async def test_oversized_response_from_a_peer_returns_502(pair: Pair, monkeypatc
         assert response.status == 502
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_concurrent_log_reads_are_limited_to_the_tenants_share(
     pair: Pair, node: str, monkeypatch: pytest.MonkeyPatch
@@ -137,6 +142,7 @@ async def test_concurrent_log_reads_are_limited_to_the_tenants_share(
     assert [(await read).status for read in reads] == [200] * share
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", ["", "?follow=1"])
 async def test_empty_log_needs_no_node(pair: Pair, query: str) -> None:
     run_id = await run_on_n2(pair)
@@ -146,6 +152,7 @@ async def test_empty_log_needs_no_node(pair: Pair, query: str) -> None:
     assert "incomplete" not in await response.text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_wiped_log_is_an_error_and_not_an_empty_log(pair: Pair, node: str) -> None:
     run_id = await pair.queued_run()

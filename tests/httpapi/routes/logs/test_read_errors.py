@@ -35,6 +35,7 @@ async def test_log_store_outage_is_retryable_and_its_cause_is_only_logged(
     assert response.status == 200 and "stored" in await response.text()
 
 
+@pytest.mark.slow
 async def test_empty_log_is_readable_during_a_log_store_outage(pair: Pair, query: str) -> None:
     run_id = pair.n2.finish(await pair.queued_run(), b"")
     pair.n2.log_store.failures = 100
@@ -42,6 +43,7 @@ async def test_empty_log_is_readable_during_a_log_store_outage(pair: Pair, query
     assert response.status == 200 and "incomplete_attempts" not in await response.text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_path_of_an_unreadable_log_is_only_logged(
     pair: Pair, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, query: str, node: str

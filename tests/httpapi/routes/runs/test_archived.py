@@ -98,6 +98,7 @@ async def test_archiving_changes_no_response(backend: Backend, api: TestClient) 
     assert await answers() == before
 
 
+@pytest.mark.slow
 async def test_paging_has_no_gaps_or_repeats_while_runs_are_archived(backend: Backend, api: TestClient) -> None:
     job_id, run_ids = await job_with_runs(backend, "s" * 8)
     backend.archive(run_ids[4:6], delete=False)
@@ -110,6 +111,7 @@ async def test_paging_has_no_gaps_or_repeats_while_runs_are_archived(backend: Ba
     assert (found, page["next_cursor"]) == (run_ids, None)
 
 
+@pytest.mark.slow
 async def test_a_redriven_run_hides_its_archived_copy(backend: Backend, api: TestClient) -> None:
     job_id, (other, run_id) = await job_with_runs(backend, "dd")
     token = backend.run(run_id).token
@@ -128,6 +130,7 @@ async def test_a_redriven_run_hides_its_archived_copy(backend: Backend, api: Tes
     assert (done["redriven"], done["refused"], await listed(api, "/v1/runs?state=dead")) == (1, 0, [])
 
 
+@pytest.mark.slow
 async def test_a_redrive_rereads_a_run_if_the_archive_changes(
     backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -158,6 +161,7 @@ async def test_teams_see_only_their_own_archived_runs(backend: Backend, secured:
     assert [await listed(api, "/v1/runs?state=dead", headers=headers) for headers in (red, blue)] == [[run_id], []]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("setting", ["keep_runs", "keep_days"])
 async def test_expired_runs_are_hidden_while_their_file_exists(backend: Backend, api: TestClient, setting: str) -> None:
     job_id, run_ids = await job_with_runs(backend, "ddddd")
@@ -181,6 +185,7 @@ async def test_a_missing_or_damaged_file_is_an_error(backend: Backend, api: Test
     assert (await answer(api, "GET", f"/v1/jobs/{job_id}/runs?limit=1"))[0] == 200
 
 
+@pytest.mark.slow
 async def test_one_team_cannot_occupy_every_search(
     backend: Backend, secured: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -205,6 +210,7 @@ async def test_one_team_cannot_occupy_every_search(
     assert [await status for status in statuses] == [200, 200]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("archived", ["parent", "node", "parent node"])
 @pytest.mark.parametrize("redriven", ["parent", "node", "job"])
 async def test_run_on_all_nodes_is_listed_and_redriven_from_the_archive(

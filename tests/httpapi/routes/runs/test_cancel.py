@@ -33,12 +33,14 @@ async def test_cancel_is_not_effective_while_the_attempt_is_running(backend: Bac
     assert "accepted" in body["detail"] and "kill_grace_s" in body["detail"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", [Backend.finish, Backend.exhaust])
 async def test_cancelling_a_finished_run_is_a_conflict(backend: Backend, api: TestClient, end: Any) -> None:
     run_id = end(backend, await manual_run(api))
     assert (await api.post(f"/v1/runs/{run_id}:cancel")).status == 409
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "status"),
     [({"reason": 1}, 422), ({"why": "x"}, 422), ([], 422), ({"reason": "x" * 501}, 422), ({"reason": "a\x1b[2J"}, 422)],

@@ -91,6 +91,7 @@ async def test_report_for_an_unknown_run_returns_404(api: TestClient, call: str,
     assert (await post(api, f"/v1/runs/{run_id}:{call}", body))[0] == 404
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outcome", ["succeeded", "failed"])
 async def test_queued_run_cannot_be_completed(api: TestClient, outcome: str) -> None:
     job_id = (await create_job(api))["job_id"]
@@ -103,6 +104,7 @@ async def test_queued_run_cannot_be_completed(api: TestClient, outcome: str) -> 
     assert (await (await api.get(path)).json())["state"] == "queued"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("call", "body", "path"),
     [

@@ -33,6 +33,7 @@ async def act(api: TestClient, verb: str, **body: Any) -> int:
     return int(done["redriven" if verb == "redrive" else "dismissed"]) + rest
 
 
+@pytest.mark.slow
 async def test_a_cause_is_one_group_that_leads_to_its_jobs_and_runs(backend: Backend, api: TestClient) -> None:
     busy = [await die(backend, f"mail-{number}", f"HTTP 503 /orders/{number} at 10:0{number}") for number in range(3)]
     await die(backend, "report", "exit code 2")
@@ -53,6 +54,7 @@ async def test_groups_follow_a_change_that_keeps_the_total(backend: Backend, api
     assert await rows(api) == [("default", "exit code 2", 1, 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ["redrive", "dismiss"])
 async def test_action_on_a_cause_leaves_later_deaths_also_when_repeated(
     backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch, verb: str
@@ -78,6 +80,7 @@ async def test_action_on_a_cause_leaves_later_deaths_also_when_repeated(
     ]
 
 
+@pytest.mark.slow
 async def test_finished_job_needs_no_attention_once_dismissed(backend: Backend, api: TestClient) -> None:
     await die(backend, "once")
     backend.exhaust(backend.fire(await backend.create_job(name="again")))

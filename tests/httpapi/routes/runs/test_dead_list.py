@@ -33,6 +33,7 @@ async def listed(api: TestClient, **query: Any) -> list[str]:
     return [run["run_id"] for run in page["items"]] + rest
 
 
+@pytest.mark.slow
 async def test_groups_count_both_tiers_and_list_their_runs(backend: Backend, api: TestClient) -> None:
     rare = await backend.create_job(name="rare", team="billing", max_retries=0)
     busy = await backend.create_job(name="busy", max_retries=0)
@@ -52,6 +53,7 @@ async def test_groups_count_both_tiers_and_list_their_runs(backend: Backend, api
     assert sorted(await listed(api)) == sorted([single, *many])
 
 
+@pytest.mark.slow
 async def test_dismissed_run_leaves_the_list_and_bulk_redrive_but_not_the_history(
     backend: Backend, api: TestClient
 ) -> None:

@@ -21,6 +21,7 @@ async def listed(api: TestClient, **query: str) -> list[str]:
     return [run["run_id"] for run in (await response.json())["items"]]
 
 
+@pytest.mark.slow
 async def test_dead_runs_are_listed_newest_first_by_team_or_job(backend: Backend, api: TestClient) -> None:
     [first], [second] = await dead_runs(backend, 1), await dead_runs(backend, 1, team="billing")
     job_id = backend.run(first).job_id
@@ -43,6 +44,7 @@ async def test_only_a_dead_run_can_be_redriven(backend: Backend, api: TestClient
     assert await listed(api) == []
 
 
+@pytest.mark.slow
 async def test_bulk_redrive_by_team_or_job(backend: Backend, api: TestClient) -> None:
     await dead_runs(backend, 3)
     [other] = await dead_runs(backend, 1, team="billing")
@@ -53,6 +55,7 @@ async def test_bulk_redrive_by_team_or_job(backend: Backend, api: TestClient) ->
     assert (await response.json())["redriven"] == 1
 
 
+@pytest.mark.slow
 async def test_bulk_redrive_continues_from_its_cursor(
     backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:

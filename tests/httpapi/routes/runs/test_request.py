@@ -19,6 +19,7 @@ async def sent(api: TestClient, run_id: str, status: int = 200, **query: int) ->
     return await response.json()
 
 
+@pytest.mark.slow
 async def test_attempts_keep_their_version_after_redrive_archiving_and_deletion(
     api: TestClient, backend: Backend
 ) -> None:

@@ -114,6 +114,7 @@ async def test_page_past_the_end_is_empty(backend: Backend, api: TestClient) -> 
     assert await items(api, f"/v1/jobs/{job_id}/runs", state="queued", cursor=page["next_cursor"]) == []
 
 
+@pytest.mark.slow
 async def test_runs_are_filtered_by_state(backend: Backend, api: TestClient) -> None:
     job_id = (await create_job(api))["job_id"]
     runs = [backend.fire(job_id) for _ in range(3)]
@@ -126,6 +127,7 @@ async def test_runs_are_filtered_by_state(backend: Backend, api: TestClient) -> 
     assert [run["state"] for run in (await response.json())["items"]] == ["queued", "dead"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "seconds"),
     [

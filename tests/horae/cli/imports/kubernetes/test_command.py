@@ -3,6 +3,7 @@
 import json
 from typing import Any
 
+import pytest
 import yaml
 
 from tests.support.horae.cli import Horae
@@ -13,6 +14,7 @@ def text(*bodies: Any) -> str:
     return yaml.safe_dump_all(bodies)
 
 
+@pytest.mark.slow
 def test_cronjobs_are_imported_and_other_objects_skipped(horae: Horae) -> None:
     manifests = text(cron_job(suspend=True), {"apiVersion": "v1", "kind": "ConfigMap"}, [1])
     result = horae("k8s", "import", "-", input=manifests)
@@ -64,6 +66,7 @@ def test_yaml_is_read_as_kubectl_reads_it(horae: Horae) -> None:
     assert template["spec"]["template"]["spec"]["volumes"][0]["secret"] == {"defaultMode": 0o440, "optional": True}
 
 
+@pytest.mark.slow
 def test_cronjobs_of_two_clusters_do_not_overwrite_each_other(horae: Horae) -> None:
     for cluster, schedule in (("prod", "@daily"), ("staging", "0 0 31 2 *")):
         horae("k8s", "import", "-", "--source", cluster, input=text(cron_job(schedule=schedule)))

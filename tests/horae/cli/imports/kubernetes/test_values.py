@@ -47,6 +47,7 @@ def test_variable_references_are_expanded(text: str, value: str) -> None:
     assert expand_variables(text, {"A": "1"}) == value
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_quantity_raises_only_value_error(text: str) -> None:
     with contextlib.suppress(ValueError):
