@@ -29,6 +29,9 @@ from executor.kubernetes.validation import check_kubernetes
 from executor.noop import NoopExecutor
 from executor.process.allow_list import Allowed
 from executor.process.validation import check_command, check_container
+lazy from executor.kubernetes.executor import KubernetesExecutor  # an extra, which takes 0.3 s and 40 MB to import
+lazy from executor.supervisor.client import SupervisedExecutor
+lazy from executor.supervisor.settings import Settings
 
 CONTAINERS_MAX = 128
 """Concurrent containers per node."""
@@ -102,9 +105,6 @@ def build_executors(
     Executors open nothing until their first use, and must be closed at shutdown. Commands and containers need `owner`.
     """
     # These need Linux, and the CLI validates targets with this module on any system.
-    from executor.supervisor.client import SupervisedExecutor
-    from executor.supervisor.settings import Settings
-
     executors: dict[str, Executor] = {
         "http": HttpExecutor(rules=rules, aws_identity_teams=aws_identity_teams, connections_max=connections_max),
         "noop": NoopExecutor(),
@@ -126,8 +126,6 @@ def build_executors(
         )
         executors["container"] = SupervisedExecutor(settings)
     if kubernetes or kubeconfig is not None:
-        from executor.kubernetes.executor import KubernetesExecutor  # an extra, which takes 0.3 s and 40 MB to import
-
         executors["kubernetes"] = KubernetesExecutor(kubeconfig)
     return executors
 

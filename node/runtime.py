@@ -3,7 +3,6 @@
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from executor.base.interface import Executor
 from node.base.context import NodeContext, NodePart
@@ -62,9 +61,7 @@ from statemachine.protocol.events import (
     WithdrawRequested,
 )
 from statemachine.store.keys import kind_of_lane
-
-if TYPE_CHECKING:
-    from node.runner.tracing import AttemptTracer
+lazy from node.runner.tracing import AttemptTracer
 
 PRUNE_EVERY_S = 600.0
 UPLOAD_GRACE_S = 0.5

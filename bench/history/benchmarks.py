@@ -10,6 +10,7 @@ from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, distant_schedule, names
 from bench.harness.stats import Round
 from bench.sustained import start_load, sustained_figures
+lazy from bench.history.generate import generate_archive  # imports pyarrow
 
 GROWTH = "database growth (last quarter / second quarter)"
 STATE_GROWTH = "state growth (last quarter / second quarter)"
@@ -81,8 +82,6 @@ class HistoryPages:
         return f"a page of one job's history among {self.runs:,} runs of {self.days} days"
 
     async def measure(self, env: Environment) -> Round:
-        from bench.history.generate import generate_archive  # imports pyarrow
-
         async with env.cluster(size=1) as (cluster, api):
             fields: Json = {"schedule": distant_schedule(env.clock), "target": env.receiver.target()}
             jobs = {kind: await create_jobs(api, names(kind, JOBS_PER_PERIOD), **fields) for kind in PERIODS_S}

@@ -12,6 +12,7 @@ from executor.grpc.validation import check_grpc
 from executor.http.dialer import Dialer
 from executor.http.egress import EgressRules
 from executor.http.tls import TlsContexts, tls_settings
+lazy from executor.grpc.call import call
 
 CALLS_MAX = 64
 """Concurrent gRPC attempts per node. Each may hold a whole response and its descriptors in memory."""
@@ -48,6 +49,4 @@ class GrpcExecutor:
 
 def _import_call() -> Callable[..., Awaitable[Outcome]]:
     library.load()
-    from executor.grpc.call import call
-
     return call

@@ -10,6 +10,8 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import cast
+lazy import fcntl  # The CLI imports this module on any system.
+lazy import termios
 
 from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 from multidict import CIMultiDict
@@ -532,9 +534,6 @@ class ProxyConnection(Connection):
 
 def _unacknowledged(connected: socket.socket) -> int:
     """Return the number of sent bytes that the peer has not acknowledged."""
-    import fcntl  # The CLI imports this module on any system.
-    import termios
-
     return int.from_bytes(fcntl.ioctl(connected.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
 
 

@@ -12,6 +12,11 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any
 
+lazy from cryptography import x509  # slow to import, and most jobs do not need it
+lazy from cryptography.exceptions import UnsupportedAlgorithm
+lazy from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
+lazy from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
 from executor.base.secret_refs import FieldError, is_placeholder
 
 CONTEXTS_CACHED_MAX = 128
@@ -204,8 +209,6 @@ def _load_client_certificate(context: ssl.SSLContext, certificate: str, key: str
 
 
 def _certificate_error(text: str) -> str | None:
-    from cryptography import x509  # slow to import, and most jobs do not need it
-
     try:
         x509.load_pem_x509_certificates(text.encode())
     except ValueError, x509.InvalidVersion:
@@ -214,10 +217,6 @@ def _certificate_error(text: str) -> str | None:
 
 
 def _key_error(text: str) -> str | None:
-    from cryptography.exceptions import UnsupportedAlgorithm
-    from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
-    from cryptography.hazmat.primitives.serialization import load_pem_private_key
-
     try:
         key = load_pem_private_key(text.encode(), None, unsafe_skip_rsa_key_validation=True)
     except TypeError:

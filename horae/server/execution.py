@@ -11,7 +11,6 @@ from hashlib import blake2b
 from importlib.metadata import version
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from executor.base import open_files
 from executor.base.interface import Executor
@@ -34,9 +33,7 @@ from node.base.config import (
     split_address,
 )
 from node.telemetry.log_format import set_up_logging
-
-if TYPE_CHECKING:
-    from node.runner.tracing import AttemptTracer
+lazy from node.runner.tracing import AttemptTracer
 
 CONTAINER_SLOTS_DEFAULT = 32
 """Concurrent containers per node. Each costs memory and Docker start-up time."""
@@ -64,7 +61,7 @@ class ExecutionSettings:
     slots: int | None = None
     container_slots: int = CONTAINER_SLOTS_DEFAULT
     command_slots: int | None = None
-    tags: Mapping[str, str] = field(default_factory=dict)
+    tags: Mapping[str, str] = frozendict()
     ahead: int = AHEAD_DEFAULT
     callback_url: str | None = None
     otel_endpoint: str | None = None

@@ -7,7 +7,6 @@ import logging
 import os
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -16,9 +15,8 @@ from horae.server.execution import ExecutionSettings
 from horae.server.worker_settings import WorkerSettings
 from node.interface.errors import HoraeError, Unauthorized
 from node.service.tokens import TokenRequest, Tokens
-
-if TYPE_CHECKING:
-    from horae.server.settings import ServeSettings
+lazy from horae.server.settings import ServeSettings
+lazy from horae.server.worker import run_worker
 
 TOKEN_FILE = "local-workers.token"
 RESTART_AFTER_S = 1.0
@@ -107,8 +105,6 @@ class LocalWorkers:
 
 def main(encoded: str, parent: str) -> int:
     """Run a local worker with the settings that `LocalWorkers` has encoded."""
-    from horae.server.worker import run_worker
-
     die_with_parent(int(parent))
     settings = msgspec.json.decode(encoded, type=WorkerSettings, dec_hook=lambda _, text: Path(text))
     return run_worker(dataclasses.replace(settings, proxy=os.environ.get(PROXY_VARIABLE)))

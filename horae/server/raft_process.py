@@ -11,7 +11,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import msgspec
 
@@ -41,9 +41,7 @@ from statemachine.model.cluster_version import UnsupportedVersion
 from statemachine.recovery.rollback import ApplyFailure
 from statemachine.store.errors import CorruptState
 from statemachine.upgrade.member import StateConverter
-
-if TYPE_CHECKING:  # It imports the executors and aiohttp, which would double the Raft process's start-up time.
-    from horae.server.settings import ServeSettings
+lazy from horae.server.settings import ServeSettings
 
 START_TIMEOUT_S = 60.0
 """Time allowed for opening the log. It normally takes under a second, but can be slow on a busy disk."""

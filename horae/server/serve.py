@@ -20,7 +20,6 @@ from dataclasses import replace
 from functools import partial
 from importlib.metadata import version
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import uvloop
 from aiohttp import web
@@ -49,7 +48,6 @@ from httpapi.framework.forwarding import PEERS, Peers
 from httpapi.middleware.authorization import Access
 from httpapi.server import BACKLOG, serving
 from httpapi.sso.config import read_providers
-from httpapi.sso.provider import Provider
 from httpapi.sso.sign_on import SignOn
 from node.alerts.sender import AlertSender
 from node.archive.folder import FOLDER_NAME, ArchiveFolder
@@ -78,9 +76,9 @@ from raftlog.ipc.client import LogClient
 from raftlog.process import EXIT_UNSUPPORTED_VERSION, database_path
 from raftlog.storage.crash_handler import on_database_crash
 from statemachine.reader import StateReader
-
-if TYPE_CHECKING:
-    from node.runner.tracing import AttemptTracer
+lazy from httpapi.grpc.server import serving_grpc
+lazy from httpapi.sso.provider import Provider
+lazy from node.runner.tracing import AttemptTracer
 
 LOGS_NAME = "logs"
 API_CLOSE_S = 2.0
@@ -234,8 +232,6 @@ async def _start_grpc(stack: AsyncExitStack, settings: ServeSettings, app: web.A
     if (address := settings.grpc_listen) is None:
         return
     grpc_library.load()
-    from httpapi.grpc.server import serving_grpc
-
     server = serving_grpc(app, *split_address("grpc-listen", address), close_s=API_CLOSE_S, key_pair=tls.key_pair)
     try:
         await stack.enter_async_context(server)

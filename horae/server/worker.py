@@ -12,9 +12,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from importlib.metadata import version
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import uvloop
+lazy from aiohttp import web
 
 from executor.base import watchdog
 from horae.server.event_loop import new_loop, on_unhandled_exception
@@ -33,9 +33,7 @@ from raftlog.transport.tls_files import (
     client_context,
     load_ca_certificates,
 )
-
-if TYPE_CHECKING:
-    from node.runner.tracing import AttemptTracer
+lazy from node.runner.tracing import AttemptTracer
 
 EXIT_REJECTED = 78
 """Exit code after the cluster has rejected the worker for good: EX_CONFIG, because a restart cannot help."""
@@ -136,7 +134,6 @@ async def _run(
 @asynccontextmanager
 async def _serving_probes(worker: Worker, address: str) -> AsyncIterator[None]:
     """Serve /healthz, /readyz and /metrics. They need no token, and show no job or team."""
-    from aiohttp import web
 
     async def respond(request: web.BaseRequest) -> web.Response:
         match request.path, worker.not_ready():

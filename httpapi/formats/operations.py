@@ -1,7 +1,7 @@
 """Descriptions of API operations: the source of `/openapi.json` and of request parsing (framework/routing.py)."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 import msgspec
@@ -51,7 +51,7 @@ class Operation:
     body_optional: bool = False
     body_is_patch: bool = False
     """True for a JSON merge patch (RFC 7396): every field is optional, and null resets it to its default."""
-    responses: Mapping[int, Response] = field(default_factory=dict)
+    responses: Mapping[int, Response] = frozendict()
     errors: tuple[int, ...] = ()
     """Error statuses in addition to those that every operation can return."""
     example: Any = None

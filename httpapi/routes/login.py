@@ -26,13 +26,13 @@ from httpapi.framework.respond import json_response
 from httpapi.framework.routing import Routes
 from httpapi.middleware.rate_limit import RateLimit, client_of, loop_time_s
 from httpapi.routes.ui import UI_POLICY
-from httpapi.sso.provider import Provider
 from httpapi.sso.sign_on import SESSION_COOKIE, SIGN_ON, base_url, caller_of, get_cookie, set_cookie
 from node.interface.access import CALLER
 from node.interface.errors import Conflict, HoraeError, NotFound, Unauthorized
 from node.service.scheduler import Scheduler
 from node.service.tokens import LOGIN_S, TokenCreated
 from statemachine.model.fields import doc
+lazy from httpapi.sso.provider import Provider
 
 route = Routes(tag="tokens")
 

@@ -1,6 +1,6 @@
 """The client of one OpenID Connect provider: discovery, signing keys, the authorization code flow and JWT checks.
 
-Authlib and joserfc are imported late, so that a node without single sign-on does not load them.
+Import it lazily, so that a node without single sign-on does not load Authlib and joserfc.
 """
 
 import asyncio
@@ -16,6 +16,12 @@ from typing import Any
 
 import aiohttp
 import msgspec
+from authlib.oauth2 import ClientAuth
+from authlib.oauth2.rfc6749.parameters import prepare_grant_uri, prepare_token_request
+from authlib.oauth2.rfc7636 import create_s256_code_challenge
+from authlib.oidc.core import CodeIDToken
+from joserfc import jwk, jws, jwt
+from joserfc.errors import JoseError
 
 from executor.base.aiohttp_resolver import CachingResolver
 from httpapi.sso.config import Claims, ProviderConfig, is_secure_url
@@ -62,8 +68,6 @@ class Provider:
     """A provider whose endpoints and keys are cached, so that JWTs are verified while it is down."""
 
     def __init__(self, config: ProviderConfig, wall_ms: Callable[[], int]) -> None:
-        import authlib.oidc.core  # noqa: F401 (a first import during a request would stall the event loop)
-
         self.config = config
         self.problem: str | None = "it has not responded yet"
         """Why the last request to the provider failed, or None."""
@@ -102,9 +106,6 @@ class Provider:
 
     async def authorization_url(self, verifier: str, state: str, redirect_uri: str) -> str:
         """Return the URL at which a person signs in. `verifier` is the PKCE secret. Raise ProviderUnavailable."""
-        from authlib.oauth2.rfc6749.parameters import prepare_grant_uri
-        from authlib.oauth2.rfc7636 import create_s256_code_challenge
-
         await self._require_available()
         endpoint, config = self._discovery.authorization_endpoint, self.config
         proofs = {"code_challenge": create_s256_code_challenge(verifier), "code_challenge_method": "S256"}
@@ -137,10 +138,6 @@ class Provider:
 
     async def verify(self, text: str, *, nonce: str | None = None) -> Claims:
         """Return a bearer token's claims or, with `nonce`, an ID token's. Raise Unauthorized or ProviderUnavailable."""
-        from authlib.oidc.core import CodeIDToken
-        from joserfc import jwt
-        from joserfc.errors import JoseError
-
         header, claims = await self._decode(text)
         now_s, audience = self._wall_ms() / 1000, self.config.audience if nonce is None else self.config.client_id
         assert audience, "an empty audience would match every token"
@@ -164,9 +161,6 @@ class Provider:
 
     async def _decode(self, text: str) -> tuple[dict[str, Any], dict[str, Any]]:
         """Return the header and claims of a JWT that one of the provider's keys has signed."""
-        from joserfc import jws, jwt
-        from joserfc.errors import JoseError
-
         header, _ = read_unverified(text)
         if header.get("alg") not in ALGORITHMS:
             raise Unauthorized(f"The JWT's algorithm (alg) must be one of {', '.join(ALGORITHMS)}.")
@@ -220,9 +214,6 @@ class Provider:
 
     async def _token_request(self, code: str, verifier: str, redirect_uri: str) -> dict[str, Any]:
         """Return the response of the token endpoint, which may be an error about the code."""
-        from authlib.oauth2 import ClientAuth
-        from authlib.oauth2.rfc6749.parameters import prepare_token_request
-
         method, secret = "none", None
         if file := self.config.client_secret_file:
             supported = self._discovery.token_endpoint_auth_methods_supported
@@ -281,9 +272,6 @@ class Provider:
 
 def read_unverified(text: str) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return a JWT's header and claims, only to select its issuer and key. Raise Unauthorized."""
-    from joserfc import jws
-    from joserfc.errors import JoseError
-
     try:
         token = jws.extract_compact(text.encode())
         return dict(token.protected), msgspec.json.decode(token.payload, type=dict[str, Any])
@@ -292,9 +280,6 @@ def read_unverified(text: str) -> tuple[dict[str, Any], dict[str, Any]]:
 
 
 def _signing_keys(key_set: dict[str, Any]) -> list[Any]:
-    from joserfc import jwk
-    from joserfc.errors import JoseError
-
     keys = []
     for item in items if isinstance(items := key_set.get("keys"), list) else ():
         with suppress(JoseError, ValueError, TypeError, KeyError):  # One unsupported key must not hide the others.

@@ -12,11 +12,11 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from httpapi.formats.problem import SAFE_METHODS, Forbidden
 from httpapi.framework.proxy import PROXY
 from httpapi.sso.config import Claims, ProviderConfig
-from httpapi.sso.provider import Provider, read_unverified
 from node.interface.access import JWT_PREFIX, PERSON_PREFIX, Caller
 from node.interface.errors import Unauthorized
 from node.interface.explanations import Finding, warning
 from statemachine.model.limits import NAME_LENGTH_MAX, TIME_MS_MAX
+lazy from httpapi.sso.provider import Provider, read_unverified
 
 SESSION_COOKIE = "horae-session"
 

@@ -20,6 +20,9 @@ from http import HTTPStatus
 from typing import Any
 
 import msgspec
+lazy import requests  # noqa: TID251 (Apprise's HTTP client)
+lazy import urllib3.util.connection
+lazy from apprise import AppriseAsset, NotifyType
 
 from node.alerts.destinations import EMAIL, NTFY, Service, check_parameters, service_of
 from node.alerts.message import body_of, title_of
@@ -73,8 +76,6 @@ class Failures(logging.Handler):
 
 def confine(node: socket.socket, failures: Failures) -> None:
     """Route the connections of smtplib and requests through the node, and forbid all others."""
-    import requests  # noqa: TID251 (Apprise's HTTP client)
-    import urllib3.util.connection
 
     def connect(address: Any, *_: Any, **__: Any) -> socket.socket:
         host = str.strip(address[0], "[]")  # Apprise passes a subclass of str, which msgspec does not encode.
@@ -103,8 +104,6 @@ def confine(node: socket.socket, failures: Failures) -> None:
 
 def load_plugin(service: Service, request: Send) -> Any:
     """Return the service's plugin. Apprise's plugin discovery is not used, so no other plugin can be selected."""
-    from apprise import AppriseAsset
-
     module, _, name = service.plugin.rpartition(".")
     kind = getattr(importlib.import_module(f"apprise.plugins.{module}"), name)
     url, message = request.url.replace("/#", "/%23"), request.message
@@ -129,8 +128,6 @@ def load_plugin(service: Service, request: Send) -> Any:
 
 def deliver(request: Send, failures: Failures) -> str | None:
     """Send the message. Return None on success, or else the reason."""
-    from apprise import NotifyType
-
     service, message = service_of(request.url), request.message
     try:
         plugin = load_plugin(service, request)

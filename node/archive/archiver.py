@@ -23,6 +23,7 @@ from statemachine.model.history_files import HistoryFile
 from statemachine.model.limits import ARCHIVED_RUNS_MAX
 from statemachine.model.records import Run
 from statemachine.protocol.commands import ArchiveRuns
+lazy from node.archive.parquet.files import filter_file, merge_files, read_runs, write_tables
 
 YIELDING_LAG_MAX_S = 300.0
 """Lag from which archiving no longer rests for a busy log, or a lasting overload would fill the database."""
@@ -190,26 +191,18 @@ class Archiver(NodePart):
 
 
 def _write(path: Path, batch: Batch) -> None:
-    from node.archive.parquet.files import write_tables
-
     write_tables(path, batch.tables())
 
 
 def _read(store: ArchiveStore, file: HistoryFile) -> Iterator[Run]:
-    from node.archive.parquet.files import read_runs
-
     yield from read_runs(store.source(file))
 
 
 def _merge(store: ArchiveStore, sources: Sequence[HistoryFile], path: Path) -> int:
-    from node.archive.parquet.files import merge_files
-
     return merge_files([store.source(file) for file in sources], path)
 
 
 def _filter(store: ArchiveStore, file: HistoryFile, path: Path, mask: bytes) -> int:
-    from node.archive.parquet.files import filter_file
-
     return filter_file(store.source(file), path, mask)
 
 

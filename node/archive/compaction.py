@@ -14,6 +14,7 @@ from statemachine.history.retention import retention_of, retention_rule
 from statemachine.model.history_files import DAY_MS, HistoryFile
 from statemachine.model.timekeeping import Gaps, age_cutoff_ms
 from statemachine.reader import StateReader
+lazy from node.archive.parquet.files import job_counts
 
 FILE_RUNS_MAX = 2_000_000
 """Runs per merged file: about 50 MB. At 100 million runs a day, 90 days are at most 9,000 files."""
@@ -66,8 +67,6 @@ async def find_kept_runs(
 
 
 def _job_counts(store: ArchiveStore, file: HistoryFile) -> Iterator[list[tuple[str, int]]]:
-    from node.archive.parquet.files import job_counts
-
     yield from job_counts(store.source(file))
 
 

@@ -18,6 +18,7 @@ from statemachine.model.history_files import DAY_MS
 from statemachine.model.records import FINAL_STATES, Run, Team
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
+lazy from node.archive.parquet.columns import table_of
 
 KEEP_HOURS = (1, 6, *(24 * days for days in (1, 2, 3, 7, 14, 30, 45, 60, 90, 120, 180, 270, 365, 400)))
 """The retention classes. A `keep_days` is rounded up to one, so that teams cannot multiply the number of files."""
@@ -68,8 +69,6 @@ class Batch:
             self.tables()
 
     def tables(self) -> list[Any]:
-        from node.archive.parquet.columns import table_of
-
         if self._runs:
             self._tables.append(table_of(self._runs))
             self._runs = []

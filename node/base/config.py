@@ -203,13 +203,13 @@ class NodeConfig:
     """Base URL at which targets reach the API, such as a load balancer. Defaults to `public_url` or `own_url`."""
     slots: int = SLOTS_DEFAULT
     ahead: int = AHEAD_DEFAULT
-    kind_slots: Mapping[str, int] = field(default_factory=dict)
+    kind_slots: Mapping[str, int] = frozendict()
     """Slot limit per target type. A type that is not listed may use all slots."""
     connections_max: int = NODE_SLOTS_MAX
     """Concurrent HTTP attempts for which there are file descriptors. Unlike `kind_slots`, it does not limit claims,
     because a burst needs many of them ahead of time.
     """
-    tags: Mapping[str, str] = field(default_factory=dict)
+    tags: Mapping[str, str] = frozendict()
     """Node tags, matched against the `run_on` of jobs."""
     takes_buckets: bool = True
     """False on a worker, which runs attempts but fires no ticks."""

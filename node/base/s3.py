@@ -16,6 +16,8 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVarTuple, cast
 
+lazy from obstore.exceptions import PermissionDeniedError
+
 from executor.base.thread_pool import ThreadPool
 from node.base.config import ConfigError
 
@@ -111,8 +113,6 @@ class S3Store:
             await asyncio.sleep(PROBE_RETRY_S if failures else PROBE_EVERY_S)
 
     async def _responds(self) -> bool:
-        from obstore.exceptions import PermissionDeniedError
-
         # S3 responds with 403 for a missing key, unless the client may list the bucket.
         with suppress(StoreError), self._errors():
             with suppress(FileNotFoundError, PermissionDeniedError):

@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 from typing import IO, Any
+lazy import tomllib  # Most commands read the contexts, and importing tomlkit takes thirty times as long.
 
 KIB, MIB = 1024, 1024 * 1024
 SETTINGS_BYTES_MAX = MIB
@@ -51,8 +52,6 @@ def read_secret_text(source: Path | IO[bytes]) -> str:
 
 def read_toml(path: Path) -> dict[str, Any]:
     """Read a configuration file. Raises UnreadableText."""
-    import tomllib  # Most commands read the contexts, and importing tomlkit takes thirty times as long.
-
     try:
         text = read_text(path, SETTINGS_BYTES_MAX)
     except UnreadableText as error:

@@ -1,7 +1,7 @@
 """The state that an explanation is built from, and the wording that all findings share."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cached_property
 
 from node.cron.schedule import Schedule
@@ -27,11 +27,11 @@ class Evidence:
     job: Job
     now_ms: int
     sees_all_teams: bool
-    archived: Mapping[str, Run] = field(default_factory=dict)
+    archived: Mapping[str, Run] = frozendict()
     """Runs that the explanation may name, and that are no longer in the view."""
     holders: Sequence[Run] = ()
     """Some of the runs that fill the concurrency group for which a run of the job waits."""
-    make_ups: Mapping[str, MakeUp] = field(default_factory=dict)
+    make_ups: Mapping[str, MakeUp] = frozendict()
     """The runs that have made up for each skipped or cancelled run, by its ID."""
 
     def run(self, run_id: str) -> Run | None:

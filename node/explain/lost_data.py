@@ -1,13 +1,10 @@
 """The finding that too few members have the cluster's data, from what each of them says about its own store."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from node.base.wording import listed
 from node.interface.explanations import Finding, error
-
-if TYPE_CHECKING:  # `horae doctor` uses this module, and must start quickly.
-    from node.session.heartbeats import Report
+lazy from node.session.heartbeats import Report  # `horae doctor` uses this module, and must start quickly.
 
 MOUNT_REMEDY = "Check that the disks of the empty data directories are mounted."
 RECOVER_REMEDY = f"{MOUNT_REMEDY} If their data is lost, keep all that remains and follow docs/runbooks/recover.md."

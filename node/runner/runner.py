@@ -10,7 +10,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from executor.base.interface import Executor, Outcome, OutcomeKind, Remote
 from executor.base.watchdog import Stall
@@ -64,9 +63,7 @@ from statemachine.model.records import Job, Session, SkipReason, Team, has_concu
 from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, ReportStall, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import kind_of_lane
-
-if TYPE_CHECKING:
-    from node.runner.tracing import AttemptTracer
+lazy from node.runner.tracing import AttemptTracer
 
 DRAIN_ACK_TIMEOUT_S = 1.0
 """Time allowed at shutdown for the cluster to acknowledge the drain."""

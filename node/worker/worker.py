@@ -3,7 +3,6 @@
 import asyncio
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from executor.base.interface import Executor
 from node.base.clock import Clock
@@ -19,9 +18,7 @@ from node.worker.clock import MemberClock
 from node.worker.link import Connect, Link
 from node.worker.session import RemoteLog, WorkerSessionClient
 from statemachine.dispatch.dispatcher import claim_event
-
-if TYPE_CHECKING:
-    from node.runner.tracing import AttemptTracer
+lazy from node.runner.tracing import AttemptTracer
 
 logger = logging.getLogger(__name__)
 

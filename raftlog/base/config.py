@@ -3,7 +3,7 @@
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
 from raftlog.base.interface import Damage
 from raftlog.base.load import BATCHES_MAX
@@ -202,7 +202,7 @@ class Identity:
     """Empty except in simulations, where a fixed ID replaces the founding of the cluster (see `Founding`)."""
     keyring_id: str = ""
     """The ID of the cluster secret file, which a rotation does not change."""
-    addresses: Mapping[str, str] = field(default_factory=dict)
+    addresses: Mapping[str, str] = frozendict()
     """The members' host:port addresses. Empty in simulations."""
     bootstrap: bool = False
     """True if this node may found a new cluster. In an existing cluster, an empty store does not vote, campaign or

@@ -224,7 +224,7 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """Time since the leader announced the oldest committed entry that this node has not applied, or 0."""
     commit_seconds: float = 0.0
     """Duration of the last LMDB commit, including its syncs, or of the commit in progress once that is longer."""
-    slow_disks: Mapping[str, float] = {}
+    slow_disks: Mapping[str, float] = frozendict()
     """The seconds that a commit takes, for this node and each connected node whose disk is slow or stuck."""
     timeout_scale: int = 1
     """This node's `RaftConfig.timeout_scale`."""
@@ -256,7 +256,7 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """The DNS error for the name of a connected peer, or empty."""
     joined: bool = True
     """False until a node with a new database has caught up and may vote."""
-    damaged_peers: Mapping[str, Damage] = {}
+    damaged_peers: Mapping[str, Damage] = frozendict()
     """The connected nodes that are rebuilding a damaged database."""
 
     @property

@@ -22,7 +22,7 @@ OWN_TEAM = "-"
 """The `team` parameter that stands for the token's team, or for `default`."""
 BATCH_NAMES_MAX = 500
 PATH_DEPTH_MAX = 16
-UNSET: Any = object()
+UNSET = sentinel("UNSET")
 """The default of an argument for which None is a value."""
 
 _KEEPALIVE = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 10}

@@ -4,7 +4,6 @@ import gc
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING
 
 import click
 
@@ -13,12 +12,15 @@ from horae.cli.support.api import CommandFailed, call, client_options, own_team
 from horae.cli.support.options import selector_option
 from horae.cli.support.output import Json, combined, sanitize
 from node.base.wording import plural
-
-if TYPE_CHECKING:
-    from horae.cli.apply.execute import Applier
-    from horae.cli.apply.plans import Key
-    from horae.cli.apply.prune import Leftovers
-    from horae.cli.apply.results import ApplyResult
+lazy from horae.cli.apply.documents import job_keys, read_documents
+lazy from horae.cli.apply.execute import Applier
+lazy from horae.cli.apply.file_set import FileSet, is_pipe
+lazy from horae.cli.apply.plans import Key
+lazy from horae.cli.apply.prune import Leftovers, delete_leftovers, reject_mistyped_renames
+lazy from horae.cli.apply.results import ApplyResult
+lazy from horae.cli.apply.writes import DryRun
+lazy from horae.cli.support.manifests import ManifestError, files_in_subfolders
+lazy from horae.cli.support.manifests.files import linked_folders
 
 DRIFT_EXIT_CODE = 4
 
@@ -90,12 +92,6 @@ def apply(
       horae job apply -f jobs/ --team billing --prune
       horae job export --team billing | horae job apply -f - --server https://staging.example:8101
     """
-    from horae.cli.apply.documents import read_documents
-    from horae.cli.apply.execute import Applier
-    from horae.cli.apply.file_set import FileSet
-    from horae.cli.apply.prune import Leftovers, delete_leftovers, reject_mistyped_renames
-    from horae.cli.apply.writes import DryRun
-
     if exit_code and not dry_run:
         raise click.UsageError("--exit-code requires --diff.")
     _check_options(prune, selector, source, yes=yes or dry_run, files=files)
@@ -146,8 +142,6 @@ def apply(
 
 
 def _check_options(prune: bool, labels: Sequence[str], source: str | None, *, yes: bool, files: Sequence[str]) -> None:
-    from horae.cli.apply.file_set import is_pipe
-
     if source is not None and (not source or source.endswith("/")):
         raise click.UsageError("--source must be a name that does not end with a slash, such as billing-jobs.")
     if not prune:
@@ -162,9 +156,6 @@ def _check_options(prune: bool, labels: Sequence[str], source: str | None, *, ye
 
 def warn_of_unread_files(files: Sequence[str], *, is_recursive: bool) -> None:
     """Say if manifests were left out, so that a check that missed them does not look complete."""
-    from horae.cli.support.manifests import ManifestError, files_in_subfolders
-    from horae.cli.support.manifests.files import linked_folders
-
     if is_recursive:
         for link in linked_folders(files):
             click.echo(f"warning: did not read {sanitize(link)}, a link to a folder. Pass it with -f.", err=True)
@@ -177,9 +168,6 @@ def warn_of_unread_files(files: Sequence[str], *, is_recursive: bool) -> None:
 
 def _jobs_in_subfolders(files: Sequence[str], team: str | None, errors: list[str]) -> set[Key | None]:
     """Return the (team, name) of the jobs that only -R would apply, and add to `errors`. A job may have moved there."""
-    from horae.cli.apply.documents import job_keys, read_documents
-    from horae.cli.support.manifests import ManifestError, files_in_subfolders
-
     try:
         documents, unreadable = read_documents(files_in_subfolders(files), team=team)
     except ManifestError as error:
@@ -189,8 +177,6 @@ def _jobs_in_subfolders(files: Sequence[str], team: str | None, errors: list[str
 
 
 def _find_leftovers(server: str, applier: Applier, elsewhere: set[Key | None], labels: Sequence[str]) -> Leftovers:
-    from horae.cli.support.manifests import ManifestError
-
     try:
         return call(server, lambda client: applier.find_leftovers(client, elsewhere, labels))
     except ManifestError as error:

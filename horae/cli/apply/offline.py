@@ -1,7 +1,6 @@
 """The `horae job validate` and `horae job schema` commands, which need no cluster."""
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 import click
 
@@ -9,9 +8,27 @@ from horae.cli.apply.command import file_options, warn_of_unread_files
 from horae.cli.apply.report import error_line
 from horae.cli.support.api import CommandFailed
 from horae.cli.support.output import Json, output_option, sanitize, show
-
-if TYPE_CHECKING:
-    from horae.cli.support.manifests import Document
+lazy from horae.cli.apply.diff import read_desired
+lazy from horae.cli.apply.documents import (
+    CALENDAR,
+    GROUP,
+    JOB,
+    TEAM,
+    declared,
+    duplicates,
+    key_of,
+    kind_of,
+    misspellings,
+    read_documents,
+    used_teams,
+)
+lazy from horae.cli.apply.file_set import is_pipe
+lazy from horae.cli.apply.resources import read_resource
+lazy from horae.cli.apply.schema import manifest_schema
+lazy from horae.cli.support.manifests import Document, read_manifests
+lazy from node.cron.schedule import pin_tzdata
+lazy from node.interface.errors import Invalid
+lazy from statemachine.model.job_spec import DEFAULT_TEAM
 
 NEEDS_CLUSTER = (
     "permissions, granted target types, quotas and the cluster's version and settings",
@@ -33,22 +50,6 @@ def validate(output: str | None, files: tuple[str, ...], recursive: bool, team: 
     Example:
       horae job validate -R -f jobs/
     """
-    from horae.cli.apply.diff import read_desired
-    from horae.cli.apply.documents import (
-        JOB,
-        TEAM,
-        declared,
-        duplicates,
-        key_of,
-        kind_of,
-        misspellings,
-        read_documents,
-        used_teams,
-    )
-    from horae.cli.apply.resources import read_resource
-    from node.cron.schedule import pin_tzdata
-    from node.interface.errors import Invalid
-
     pin_tzdata()
     documents, errors = read_documents(files, team=team, is_recursive=recursive)
     warn_of_unread_files(files, is_recursive=recursive)
@@ -82,9 +83,6 @@ def validate(output: str | None, files: tuple[str, ...], recursive: bool, team: 
 
 def _undeclared(documents: Sequence[Document], jobs: Sequence[Json]) -> Iterator[str]:
     """Describe what the jobs refer to and the documents do not declare."""
-    from horae.cli.apply.documents import CALENDAR, GROUP, TEAM, declared
-    from statemachine.model.job_spec import DEFAULT_TEAM
-
     used = {
         TEAM: {("", job["team"]) for job in jobs if job["team"] != DEFAULT_TEAM},
         CALENDAR: {("", name) for job in jobs for name in job["exclude_calendars"]},
@@ -103,14 +101,9 @@ def schema() -> None:
     Example:
       horae job schema > .horae.schema.json
     """
-    from horae.cli.apply.schema import manifest_schema
-
     click.echo(manifest_schema(), nl=False)
 
 
 def _is_empty_on_purpose(files: Sequence[str], *, is_recursive: bool) -> bool:
     """Return whether --prune would take input without documents for the removal of the last jobs."""
-    from horae.cli.apply.file_set import is_pipe
-    from horae.cli.support.manifests import read_manifests
-
     return not any(map(is_pipe, files)) and not read_manifests(files, is_recursive=is_recursive, may_be_empty=False)[1]

@@ -3,17 +3,17 @@
 import os
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from horae.cli.support.effects import format_effects, show_warnings
 from horae.cli.support.output import Json, sanitize, show
-
-if TYPE_CHECKING:
-    from horae.cli.apply.results import ApplyResult
-    from horae.cli.support.manifests import Document
-    from node.interface.errors import FieldError
+lazy from horae.cli.apply.diff import format_diff
+lazy from horae.cli.apply.results import ApplyResult
+lazy from horae.cli.support.manifests import Document
+lazy from httpapi.formats.job_definition import MISSING, changes_as_json
+lazy from node.interface.errors import FieldError
 
 RESULTS = ("created", "updated", "unchanged", "completed", "skipped", "pruned", "refused")
 RESULT_COLORS = {"created": "green", "updated": "yellow", "pruned": "red"}
@@ -50,8 +50,6 @@ def _ended_pause(item: ApplyResult) -> Iterator[str]:
 
 
 def _lines(outcomes: Sequence[ApplyResult], counts: Mapping[str, int], *, is_dry_run: bool) -> Iterator[str]:
-    from horae.cli.apply.diff import format_diff
-
     for item in outcomes:
         if item.result == "refused" and not (is_dry_run and item.changes):
             continue
@@ -84,8 +82,6 @@ def _name(item: ApplyResult) -> str:
 
 def _kept_line(item: ApplyResult) -> str:
     """Describe a pause or a resume that the manifest does not undo, and name the command that does."""
-    from httpapi.formats.job_definition import MISSING
-
     if item.kind == "Group":
         resume = f"horae group resume {item.name} --team {item.team}"
         return f"the group is paused, but the file says `paused: false`. It stays so until `{resume}`"
@@ -120,8 +116,6 @@ def error_line(document: Document, name: str | None, error: FieldError) -> str:
 
 
 def _as_json(item: ApplyResult) -> Json:
-    from httpapi.formats.job_definition import changes_as_json
-
     result: dict[str, Any] = {
         "result": item.result,
         "kind": item.kind,

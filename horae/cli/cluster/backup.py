@@ -4,7 +4,8 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
 
 import click
 
@@ -14,10 +15,26 @@ from horae.cli.support.member import read_secret_file
 from horae.cli.support.options import FILE
 from horae.cli.support.output import Json, fields, format_time, output_option, sanitize, show
 from node.base.wording import plural
-
-if TYPE_CHECKING:
-    from node.service.backups.format import BackupHeader, ReadHistory
-    from statemachine.model.history_files import HistoryFile
+lazy from horae.cli.cluster.backup_sources import copy_stopped_node, download
+lazy from horae.server.joining import request_membership
+lazy from node.base.config import ConfigError
+lazy from node.base.s3 import S3Store, StoreError
+lazy from node.service.backups.format import (
+    MAGIC,
+    BackupHeader,
+    BadBackup,
+    NotEmpty,
+    ReadHistory,
+    check,
+    checked,
+    history_folder_of,
+    needed_keys,
+    newest_backups,
+    trial_restore,
+)
+lazy from node.service.backups.format import restore as restore_backup
+lazy from node.service.backups.stores import S3_SCHEME, FolderBackupStore, create_private, open_backup_store, publish
+lazy from statemachine.model.history_files import HistoryFile
 
 endpoint_option = click.option(
     "--endpoint",
@@ -51,11 +68,6 @@ def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, out
       horae cluster backup horae-$(date +%F).backup
       horae cluster backup horae.backup --data-dir /var/lib/horae/data
     """
-    from horae.cli.cluster.backup_sources import copy_stopped_node, download
-    from node.base.s3 import StoreError
-    from node.service.backups.format import BadBackup, check
-    from node.service.backups.stores import create_private, publish
-
     partial = file.with_name(f".{file.name}.partial")
     history_parent = None if no_history else file.parent
     try:
@@ -93,8 +105,6 @@ def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, out
 
 def _history_summary(header: BackupHeader, no_history: bool) -> dict[str, Any]:
     """Return the output fields about the history files that were copied or checked, if any."""
-    from node.service.backups.format import history_folder_of
-
     if no_history or not header.history:
         return {}
     return {"history_folder": history_folder_of(header.cluster_id), "history_files": len(header.history)}
@@ -102,8 +112,6 @@ def _history_summary(header: BackupHeader, no_history: bool) -> dict[str, Any]:
 
 def _check_replaceable(file: Path) -> None:
     """Raise CommandFailed if `file` holds anything other than a backup, such as a node's database."""
-    from node.service.backups.format import MAGIC
-
     with suppress(FileNotFoundError), file.open("rb") as existing:
         if existing.read(len(MAGIC)) not in (b"", MAGIC):
             raise CommandFailed(f"{file} exists and is not a backup, so it was not replaced. Choose another file.")
@@ -132,8 +140,6 @@ def verify_backup(
     Example:
       horae cluster verify-backup horae.backup --cluster-secret-file secret
     """
-    from node.service.backups.format import checked, trial_restore
-
     with _backup_file(file, endpoint, f"Cannot verify {file}") as (file, path):
         header, jobs, keys = trial_restore(path)
         for one in () if no_history else header.history:
@@ -191,10 +197,6 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
     Example:
       horae cluster restore horae.backup --data-dir /var/lib/horae/data
     """
-    from horae.server.joining import request_membership
-    from node.service.backups.format import needed_keys
-    from node.service.backups.format import restore as restore_backup
-
     with _backup_file(file, endpoint, f"Cannot restore {file}") as (file, path):
         header = restore_backup(path, data_dir, None if no_history else _history_reader(file, endpoint))
         keys = needed_keys(data_dir)
@@ -218,10 +220,6 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
 
 def _history_reader(file: str, endpoint: str | None) -> ReadHistory:
     """Return the function that reads the history files next to the backup `file`."""
-    from node.base.s3 import StoreError
-    from node.service.backups.format import BadBackup, history_folder_of
-    from node.service.backups.stores import S3_SCHEME, open_backup_store
-
     parent = file.rpartition("/")[0] if file.startswith(S3_SCHEME) else str(Path(file).absolute().parent)
 
     def read(header: BackupHeader, one: HistoryFile) -> Iterator[bytes]:
@@ -239,12 +237,6 @@ def _history_reader(file: str, endpoint: str | None) -> ReadHistory:
 
 def _select_backup(file: str, endpoint: str | None) -> str:
     """Return `file`, or its newest backup if it is a folder or a prefix. Raises BadBackup and the store's errors."""
-    import asyncio
-
-    from node.base.s3 import S3Store
-    from node.service.backups.format import BadBackup, newest_backups
-    from node.service.backups.stores import S3_SCHEME, FolderBackupStore
-
     if in_s3 := file.startswith(S3_SCHEME):
         prefix, _, name = file.rpartition("/")
         has_key = name and prefix.startswith(S3_SCHEME)
@@ -266,11 +258,6 @@ def _select_backup(file: str, endpoint: str | None) -> str:
 @contextmanager
 def _backup_file(file: str, endpoint: str | None, action: str) -> Iterator[tuple[str, Path]]:
     """Yield the backup's address and a local path with its content. Errors get a message that starts with `action`."""
-    from node.base.config import ConfigError
-    from node.base.s3 import S3Store, StoreError
-    from node.service.backups.format import BadBackup, NotEmpty
-    from node.service.backups.stores import S3_SCHEME
-
     try:
         file = _select_backup(file, endpoint)
         if not file.startswith(S3_SCHEME):

@@ -8,6 +8,7 @@ from horae.cli.support.api import client_options
 from horae.cli.support.connection import server_option
 from horae.cli.support.options import DURATION, FILE, setting
 from horae.cli.support.output import Json, sanitize, show, table
+lazy from horae.cli.cluster.rotation import KINDS, Rotation, status_with_keys
 
 
 @click.group()
@@ -31,8 +32,6 @@ def status(server: str, output: str | None) -> None:
     Example:
       horae cluster keys status
     """
-    from horae.cli.cluster.rotation import status_with_keys
-
     view = status_with_keys(server)
     nodes = [{name: node[name] for name in ("node", "live", "keys")} for node in view["nodes"]]
     show({**view["keys"], "nodes": nodes}, output, _as_text)
@@ -81,8 +80,6 @@ def rotate(
     Example:
       horae cluster keys rotate --cluster-secret-file secret --copy-with ./copy-secret.sh
     """
-    from horae.cli.cluster.rotation import KINDS, Rotation
-
     names = [name.strip() for name in nodes.split(",") if name.strip()]
     rotation = Rotation(server=server, file=cluster_secret_file, copy_with=copy_with, nodes=names, timeout_s=timeout_s)
     rotation.run(KINDS if only is None else [only.replace("-", "_")])

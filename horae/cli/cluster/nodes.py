@@ -1,6 +1,7 @@
 """The `horae cluster` commands that change the members, drain a node and list the workers."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
 
 import click
 
@@ -11,9 +12,7 @@ from horae.cli.support.options import POSITIVE_DURATION
 from horae.cli.support.output import Json, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from node.base.wording import plural
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient, ClientError, NoQuorum, Unreachable
 
 POLL_S = 0.25
 STARTING_S = 15.0
@@ -99,9 +98,6 @@ def _change_member(node: str, raft: str | None, server: str, output: str | None)
 
 async def _wait_connected(client: AsyncClient, node: str, raft: str) -> None:
     """Wait up to STARTING_S until the cluster knows the node at `raft`. If it does not, the request says why."""
-    import asyncio
-
-    from horae_sdk import ClientError, NoQuorum, Unreachable
 
     async def is_awaited() -> bool:
         try:
@@ -184,10 +180,6 @@ def purge(node: str, server: str, output: str | None) -> None:
 
 async def _wait_drained(client: AsyncClient, node: Json) -> Json:
     """Poll until the node holds no runs, also through an election. Raises CommandFailed if the drain ends first."""
-    import asyncio
-
-    from horae_sdk import NoQuorum
-
     name, shown = node["node"], None
     while node["claims"]:
         if not node["draining"]:

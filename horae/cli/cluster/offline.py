@@ -10,6 +10,9 @@ import click
 from horae.cli.support.api import CommandFailed
 from horae.cli.support.output import Json, fields, output_option, show
 from node.base.wording import plural
+lazy from node.service.backups import offline
+lazy from node.service.backups.offline import defragment
+lazy from raftlog.offline import StoreUnusable
 
 data_dir_option = click.option(
     "--data-dir", required=True, type=click.Path(path_type=Path), help="Data directory of a stopped node."
@@ -38,8 +41,6 @@ def recover(data_dir: Path, dry_run: bool, no_pause: bool, ignore_alarm: bool, o
       horae cluster recover --data-dir /var/lib/horae/data --dry-run
       horae cluster recover --data-dir /var/lib/horae/data
     """
-    from node.service.backups import offline
-
     with store_errors(f"Cannot recover from {data_dir}"):
         if dry_run:
             survivor, new_id = offline.inspect(data_dir, ignore_alarm=ignore_alarm), None
@@ -94,8 +95,6 @@ def defrag(data_dir: Path, output: str | None) -> None:
     Example:
       horae cluster defrag --data-dir /var/lib/horae/data
     """
-    from node.service.backups.offline import defragment
-
     with store_errors(f"Cannot defragment {data_dir}"):
         before, after = defragment(data_dir)
     summary = {"data_dir": str(data_dir), "bytes_before": before, "bytes_after": after}
@@ -109,8 +108,6 @@ def mib(size_bytes: int) -> str:
 @contextmanager
 def store_errors(action: str) -> Iterator[None]:
     """Turn an unusable data directory into a failed command whose message starts with `action`."""
-    from raftlog.offline import StoreUnusable
-
     try:
         yield
     except StoreUnusable as error:

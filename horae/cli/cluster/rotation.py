@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+lazy import fcntl  # missing on Windows, where `keys status` also uses this module
 
 import click
 from msgspec.structs import replace
@@ -217,8 +218,6 @@ def status_with_keys(server: str, token: str | None = None) -> Json:
 @contextmanager
 def _locked(directory: Path) -> Iterator[None]:
     """Exclude other rotations. The lock is on the directory, because each edit replaces the file."""
-    import fcntl  # missing on Windows, where `keys status` also uses this module
-
     with ExitStack() as stack:
         try:
             descriptor = os.open(directory, os.O_RDONLY)

@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import click
 
@@ -14,9 +13,7 @@ from horae.cli.support.output import Json, fields, format_time, show, table
 from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.wording import plural
 from statemachine.model.cluster_version import format_range
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient, NoQuorum
 
 
 @click.command()
@@ -45,8 +42,6 @@ def status(server: str, output: str | None, local: bool, watch: bool) -> None:
 
 async def _read_status(client: AsyncClient, *, local: bool = False) -> Json:
     """Return the cluster's status, or what the contacted node knows if there is no quorum."""
-    from horae_sdk import NoQuorum
-
     if not local:
         with suppress(NoQuorum):
             return await client.cluster(consistency="linearizable")

@@ -1,7 +1,8 @@
 """The `horae job backfill` and `horae backfill` commands."""
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
 
 import click
 
@@ -12,9 +13,7 @@ from horae.cli.support.output import Json, cell, format_time, progress, show, ta
 from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.wording import plural
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient
 
 WAIT_EVERY_S = 1.0
 
@@ -99,8 +98,6 @@ async def _get_backfill(client: AsyncClient, started: Json) -> Json:
 
 
 async def pause() -> None:
-    import asyncio
-
     await asyncio.sleep(WAIT_EVERY_S)
 
 

@@ -2,7 +2,7 @@
 
 import datetime
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import Any, BinaryIO
 
 import click
 
@@ -12,9 +12,10 @@ from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from node.base.wording import plural
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae.cli.imports.icalendar_days import InvalidCalendar, read_days  # Its libraries are slow to load.
+lazy from horae.cli.support.manifests import dump_yaml
+lazy from horae_sdk import AsyncClient
+lazy from node.base.clock import SystemClock
 
 IMPORT_YEARS = 10
 """Years after the present one for which an event that repeats forever is imported by default."""
@@ -109,9 +110,6 @@ def import_calendar(
     Example:
       horae calendar import holidays holidays.ics --match 'Public holiday'
     """
-    from horae.cli.imports.icalendar_days import InvalidCalendar, read_days  # Its libraries are slow to load.
-    from node.base.clock import SystemClock
-
     year = datetime.datetime.fromtimestamp(SystemClock().wall_ms() / 1000, datetime.UTC).year
     first_day = datetime.date(year - 1, 1, 1) if first is None else first.date()
     last_day = datetime.date(year + IMPORT_YEARS, 12, 31) if last is None else last.date()
@@ -183,7 +181,6 @@ def export(server: str, names: tuple[str, ...]) -> None:
     Example:
       horae calendar export holidays > holidays.yaml
     """
-    from horae.cli.support.manifests import dump_yaml
 
     async def work(client: AsyncClient) -> list[Json]:
         return [_manifest(await client.calendar(name)) for name in dict.fromkeys(names)]

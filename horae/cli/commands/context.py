@@ -9,6 +9,8 @@ from horae.cli.support.completers import complete_contexts
 from horae.cli.support.connection import selected_context_name
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_cluster_id, write_contexts
 from horae.cli.support.output import Json, output_option, show, table
+lazy from horae_sdk import BadAddress, parse_addresses
+lazy from horae_sdk._requests import without_password
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
@@ -85,8 +87,6 @@ def set_context(name: str, servers: tuple[str, ...], token_file: str | None, ca_
       horae context set prod --server http://10.0.0.1:8101 --server http://10.0.0.2:8101
       horae context set prod --token-file ~/.config/horae/prod.token --ca-file ~/.config/horae/prod-ca.pem
     """
-    from horae_sdk import BadAddress, parse_addresses
-
     if NAME.fullmatch(name) is None:
         raise click.UsageError(f"Invalid context name {name!r}: use 1 to 63 letters, digits, '_', '.' or '-'.")
     path = contexts_path()
@@ -152,8 +152,6 @@ def remove(name: str) -> None:
 
 
 def _shown(servers: tuple[str, ...]) -> list[str]:
-    from horae_sdk._requests import without_password
-
     return [without_password(server) for server in servers]
 
 

@@ -3,12 +3,15 @@
 import os
 from pathlib import Path
 from typing import Any
+lazy import socket
 
 import click
 
 from horae.cli.support.execution_options import grpc_option, smtp_option, tag_option, target_options
 from horae.cli.support.options import FILE, setting
 from horae.server.execution import LOG_LEVELS
+lazy from horae.cli.commands.serve import run
+lazy from node.launcher.process import ensure_secret
 
 HTTP_PORT = 8101
 RAFT_PORT = 7101
@@ -38,8 +41,6 @@ def dev(data_dir: Path | None, http: str | None, log_level: str, **settings: Any
       horae dev
       horae job create --name hello --schedule '@every 5s' --noop     # in another terminal
     """
-    from horae.cli.commands.serve import run
-
     directory = state_directory() if data_dir is None else data_dir
     options = dev_options(directory, http)
     run(
@@ -57,8 +58,6 @@ def _print_banner(http: str, directory: Path, has_sso: bool) -> None:
 
 def dev_options(directory: Path, http: str | None) -> dict[str, Any]:
     """Return the `serve` options of a single-node cluster, creating its secret file on first use."""
-    from node.launcher.process import ensure_secret
-
     # A custom --http suggests several dev nodes, so leave the default Raft port alone.
     raft = f"127.0.0.1:{free_port(RAFT_PORT if http is None else 0)}"
     return {
@@ -83,8 +82,6 @@ def state_directory() -> Path:
 
 def free_port(preferred: int) -> int:
     """Return `preferred` if it is free and nonzero, otherwise a port chosen by the system."""
-    import socket
-
     for port in dict.fromkeys((preferred, 0)):
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

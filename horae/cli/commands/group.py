@@ -1,6 +1,6 @@
 """The `horae group` commands."""
 
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import click
 
@@ -10,10 +10,8 @@ from horae.cli.support.connection import server_option
 from horae.cli.support.options import Number, given_options, parse_limit
 from horae.cli.support.output import Json, cell, fields, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
-    from horae_sdk.models import GroupRequest
+lazy from horae_sdk import AsyncClient
+lazy from horae_sdk.models import GroupRequest
 
 name_argument = click.argument("name", shell_complete=complete_groups)
 team_option = click.option(

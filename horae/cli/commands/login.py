@@ -6,7 +6,6 @@ import sys
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -20,9 +19,7 @@ from horae.cli.support.connection import (
 )
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_contexts
 from horae.cli.support.output import Json, fields, sanitize, show
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient, Refused, parse_addresses
 
 
 @click.command()
@@ -68,7 +65,6 @@ def logout(server: str) -> None:
     Example:
       horae logout
     """
-    from horae_sdk import Refused
 
     async def revoke(client: AsyncClient) -> None:
         try:
@@ -86,8 +82,6 @@ def logout(server: str) -> None:
 
 
 def _new_context(server: str) -> Context:
-    from horae_sdk import parse_addresses
-
     servers, ca_file = parse_addresses(server), current_ca_file()
     name = re.sub(r"[^A-Za-z0-9.]+", "-", servers[0].partition("://")[2].rpartition("@")[2]).strip("-.")[:55]
     while name in read_contexts(contexts_path()).known:

@@ -1,16 +1,12 @@
 """The `horae notify` commands."""
 
-from typing import TYPE_CHECKING
-
 import click
 
 from horae.cli.support.api import call, client_options, find_job
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.options import team_option
 from horae.cli.support.output import Json, sanitize, show
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient
 
 
 @click.group()

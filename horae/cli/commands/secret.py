@@ -1,7 +1,7 @@
 """The `horae secret` commands."""
 
 import sys
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, Any
 
 import click
 
@@ -11,9 +11,7 @@ from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from node.base.text import SECRET_BYTES_MAX, UnreadableText, read_text
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient, Refused
 
 IN_USE = 409
 
@@ -101,7 +99,6 @@ def delete(server: str, name: str, team: str | None, version: int | None, force:
     Example:
       horae secret delete billing-key --team billing
     """
-    from horae_sdk import Refused
 
     async def work(client: AsyncClient) -> None:
         try:

@@ -14,6 +14,7 @@ from horae.server.bind_policy import AUTH_MODES, PROBES
 from horae.server.settings import ServeSettings
 from node.base.config import REQUESTS_PER_S_MAX, ConfigError
 from statemachine.model.limits import ARCHIVE_AFTER_MS, TIMEOUT_SCALE_MAX
+lazy from horae.server.serve import run_node
 
 RAFT_LOG_MIB_MAX = 4_096
 """Upper limit of --raft-log-mib. A snapshot transfer can grow the log eightfold, to half of LMDB's maximum size."""
@@ -284,8 +285,6 @@ def read_settings(config: Path) -> ServeSettings:
 
 def run(options: dict[str, Any], on_listening: Callable[[], None] | None = None) -> NoReturn:
     """Run the node until it stops, then exit. Invalid settings are usage errors (exit code 2)."""
-    from horae.server.serve import run_node
-
     try:
         raise SystemExit(run_node(ServeSettings(**options), on_listening))
     except ConfigError as error:

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -14,9 +14,7 @@ from horae.cli.support.tasks import find_task
 from horae.cli.support.times import format_elapsed, format_relative
 from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.wording import plural
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient
 
 _list_options = combined(
     click.argument("application", required=False, shell_complete=complete_applications),

@@ -1,6 +1,6 @@
 """The `horae team` commands."""
 
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import click
 
@@ -11,10 +11,8 @@ from horae.cli.support.job_options import parse_json
 from horae.cli.support.options import Duration, given_options, parse_limit
 from horae.cli.support.output import Json, cell, fields, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
-    from horae_sdk.models import TeamRequest
+lazy from horae_sdk import AsyncClient
+lazy from horae_sdk.models import TeamRequest
 
 SETTINGS = ("max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep_days", "target_types", "namespaces")
 

@@ -10,6 +10,7 @@ from horae.cli.support.execution_options import execution_options
 from horae.cli.support.options import FILE, setting
 from horae.server.worker_settings import WorkerSettings
 from node.base.config import ConfigError
+lazy from horae.server.worker import run_worker
 
 
 @click.command()
@@ -61,8 +62,6 @@ def worker(print_config: bool, **options: Any) -> None:
             settings.validate()
             print_settings(click.get_current_context(), options)
             return
-        from horae.server.worker import run_worker
-
         raise SystemExit(run_worker(settings))
     except ConfigError as error:
         raise click.UsageError(str(error)) from None

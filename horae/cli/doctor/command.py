@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict, fields
 from functools import partial
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
+lazy import asyncio
 
 import click
 
@@ -16,9 +16,7 @@ from horae.cli.support.output import Json, show
 from node.explain.causes import by_cause
 from node.explain.lost_data import no_data
 from node.interface.explanations import Finding, FindingKey, error, warning
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient, ClientError
+lazy from horae_sdk import AsyncClient, BadArgument, ClientError, NoQuorum, Refused, Unreachable, parse_addresses
 
 REQUEST_TIMEOUT_S = 20.0
 ALL_JOBS_MAX = 100_000
@@ -66,10 +64,6 @@ def doctor(server: str, output: str | None, jobs_max: int | None) -> None:
       horae doctor
       horae doctor --server 10.0.0.1:8101,10.0.0.2:8101 -o json
     """
-    import asyncio
-
-    from horae_sdk import BadArgument
-
     try:
         found, is_available = asyncio.run(_collect(server, jobs_max))
     except BadArgument as problem:
@@ -84,10 +78,6 @@ def doctor(server: str, output: str | None, jobs_max: int | None) -> None:
 
 async def _collect(server: str, jobs_max: int | None) -> tuple[list[Finding], bool]:
     """Return the findings, and False if the cluster is unreachable or has no quorum."""
-    import asyncio
-
-    from horae_sdk import ClientError, NoQuorum, Refused, parse_addresses
-
     open_client = partial(connect, token=current_token()[0], tls=current_tls(), timeout_s=REQUEST_TIMEOUT_S)
     verdicts: dict[str, Json] = {}
     failures = dict.fromkeys(parse_addresses(server), ("It did not respond in time.", HUNG_HINT))
@@ -146,8 +136,6 @@ async def _collect(server: str, jobs_max: int | None) -> tuple[list[Finding], bo
 
 async def _why_not_ready(client: AsyncClient) -> str:
     """Return the reason from `/readyz`, or "". A node gives it even while it cannot check tokens."""
-    from horae_sdk import ClientError, NoQuorum
-
     try:
         await client.ready()
     except ClientError as problem:
@@ -158,8 +146,6 @@ async def _why_not_ready(client: AsyncClient) -> str:
 
 async def _nodes_by_address(client: AsyncClient) -> dict[str, str]:
     """Return the node that advertises each HOST:PORT, as far as the contacted node knows."""
-    from horae_sdk import ClientError
-
     try:
         status = await client.cluster(consistency="local")
     except ClientError:
@@ -206,8 +192,6 @@ async def _unrunnable_jobs(client: AsyncClient, jobs_max: int | None) -> list[Fi
 
 
 def _remedy_for(error: ClientError) -> str:
-    from horae_sdk import NoQuorum, Refused, Unreachable
-
     if isinstance(error, Unreachable) and error.certificate_rejected:
         return f"{CA_HINT} Renew a certificate that has expired or names another host."
     if isinstance(error, Unreachable) and error.connected:

@@ -3,7 +3,6 @@
 import textwrap
 from contextlib import suppress
 from datetime import datetime
-from typing import TYPE_CHECKING
 
 import click
 
@@ -13,9 +12,7 @@ from horae.cli.support.output import Json, cell, fields, fitted_table, format_er
 from horae.cli.support.watch import show_or_watch, watch_option
 from node.base.shell import job_arguments
 from node.base.wording import plural
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient, NoQuorum
 
 UNHEALTHY = ("failing", "late", "quarantined")
 OUTCOMES = ("succeeded", "dead", "retried", "skipped", "cancelled")
@@ -47,7 +44,6 @@ def status(server: str, output: str | None, team: str | None, period: str, watch
       horae status --team billing --period 24h
       horae status -o json
     """
-    from horae_sdk import NoQuorum
 
     async def work(client: AsyncClient) -> Json:
         overview = None

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -11,9 +11,7 @@ from horae.cli.support.completers import complete_teams
 from horae.cli.support.options import TIME, optional_job_argument
 from horae.cli.support.output import Json, readable_time, show, status_line, table
 from node.base.wording import plural
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient
 
 RANGES_MAX = 100_000
 """Ranges of each kind that are kept in memory. The counts include the others."""

@@ -4,7 +4,6 @@ import os
 import re
 import socket
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -12,9 +11,9 @@ from horae.cli.imports.entry import Scope
 from horae.cli.imports.options import ImportOptions, import_options
 from horae.cli.support.options import parse_tags
 from horae.cli.support.output import sanitize
-
-if TYPE_CHECKING:
-    from horae.cli.imports.crontab_convert import Crontab
+lazy from horae.cli.imports.crontab_convert import Crontab, convert_crontab
+lazy from horae.cli.imports.importer import run_import
+lazy from horae.cli.support.manifests import ManifestError, file_path, read_text
 
 STANDARD_INPUT = "-"
 SYSTEM_FILE = re.compile(r".*/etc/crontab|.*/cron\.d/[^/]+")
@@ -74,9 +73,6 @@ def import_crontab(
       horae crontab import /etc/crontab /etc/cron.d --tz UTC --run-on host=web1
       ssh web2 crontab -l | horae crontab import - --source web2 --user deploy --tz UTC --run-on host=web2
     """
-    from horae.cli.imports.crontab_convert import convert_crontab
-    from horae.cli.imports.importer import run_import
-
     team, tags = team or "default", parse_tags("--run-on", run_on)
     given = {
         "team": team,
@@ -138,9 +134,6 @@ def _files_in(file: str) -> tuple[list[str], list[str]]:
 
 
 def _read(file: str, options: ImportOptions, user: str | None, is_system: bool | None) -> Crontab:
-    from horae.cli.imports.crontab_convert import Crontab
-    from horae.cli.support.manifests import ManifestError, file_path, read_text
-
     try:
         text = read_text(file, errors="replace")  # Old crontabs have comments in Latin-1.
     except ManifestError as error:

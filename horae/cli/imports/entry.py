@@ -60,7 +60,7 @@ class Scope:
     sources: Sequence[str] = ()
     """Sources that were read completely, even if they are empty. A final slash selects the sources in a folder."""
     team: str = "default"
-    run_on: Mapping[str, str] = field(default_factory=dict)
+    run_on: Mapping[str, str] = frozendict()
     """The machine that the input came from. Jobs that were imported with other node tags belong to another input."""
     unread: Sequence[str] = ()
     """Sources and absolute paths of the files next to the input that were not read. Their jobs are left alone."""

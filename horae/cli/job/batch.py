@@ -3,17 +3,19 @@
 import io
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 import click
+lazy import msgspec
 
 from horae.cli.support.api import call, client_options
 from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, cell, progress, sanitize, wants_table
 from node.base.text import MIB, UnreadableText, read_text
-
-if TYPE_CHECKING:
-    from horae.cli.support.manifests.values import Problem
-    from horae_sdk import AsyncClient
+lazy from horae.cli.support.manifests.json_parser import read_json
+lazy from horae.cli.support.manifests.values import InvalidSyntax, InvalidValues, Problem, job_shape
+lazy from horae_sdk import AsyncClient
+lazy from httpapi.formats.problem import problem
+lazy from node.interface.errors import FieldError, Invalid
 
 LINES_MAX = 500
 BYTES_MAX = 4 * 1024 * 1024
@@ -107,11 +109,6 @@ def _prepare(lines: list[bytes]) -> tuple[list[bytes], list[Json]]:
 
     A refused line is sent blank, because the others' idempotency keys depend on their numbers.
     """
-    import msgspec
-
-    from horae.cli.support.manifests.json_parser import read_json
-    from horae.cli.support.manifests.values import InvalidSyntax, InvalidValues, job_shape
-
     prepared: list[bytes] = []
     refused: list[Json] = []
     for number, line in enumerate(lines, 1):
@@ -127,16 +124,11 @@ def _prepare(lines: list[bytes]) -> tuple[list[bytes], list[Json]]:
 
 def _refusal(number: int, problems: list[Problem]) -> Json:
     """Return a result in the form that the node gives an invalid line."""
-    from httpapi.formats.problem import problem
-    from node.interface.errors import FieldError, Invalid
-
     error = Invalid(errors=[FieldError(path=path, message=message) for path, message in problems])
     return {"line": number, "status": error.status, "problem": problem(error, write=True)}
 
 
 def _print_result(result: Json, *, as_table: bool) -> None:
-    import msgspec
-
     if not as_table:
         click.echo(msgspec.json.encode(result))
     elif result["status"] not in RESULTS:

@@ -4,7 +4,6 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 import click
 
@@ -14,9 +13,7 @@ from horae.cli.support.changes import Step, StepResult, rejection_of, send_steps
 from horae.cli.support.effects import effects_of, format_effects, warn_not_effective
 from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, progress, sanitize, show
 from node.base.wording import plural
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient, NoQuorum
 
 CONFIRMATION_NAMES_MAX = 20
 
@@ -75,8 +72,6 @@ class BulkOperation:
                 advance()
 
     def _record(self, job: Json, result: StepResult) -> None:
-        from horae_sdk import NoQuorum
-
         rejection = rejection_of(result)
         if rejection is None:
             self._items.append({**_item(job, self.result, effective=result["effective"]), **effects_of(result)})

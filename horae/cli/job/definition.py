@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from difflib import get_close_matches
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import click
 
@@ -22,11 +22,17 @@ from horae.cli.support.job_options import (
 )
 from horae.cli.support.options import job_argument, key_option, team_option, version_option
 from horae.cli.support.output import Json, format_next_run, sanitize, show
-
-if TYPE_CHECKING:
-    from horae.cli.job.manifest import Outcome
-    from horae_sdk import AsyncClient
-    from horae_sdk.models import JobRequest
+lazy from executor.base.run_values import names_in, texts_with_run_values
+lazy from horae.cli.apply.diff import progress_of
+lazy from horae.cli.apply.writes import TRIES_MAX, VERSION_CONFLICT, format_errors
+lazy from horae.cli.job.edit_session import EditSession
+lazy from horae.cli.job.manifest import Outcome, change_job, definition_of, manifest_of, masked_paths, show_outcome
+lazy from horae.cli.support.manifests import dump_yaml
+lazy from horae_sdk import AsyncClient, Refused
+lazy from horae_sdk.models import JobRequest
+lazy from node.interface.errors import Invalid
+lazy from node.interface.jobs import has_interval_mode
+lazy from node.interface.timeouts import LONG_TIMEOUTS_S
 
 NODE_POSITIONS = (
     "has a position on each node, and these are not exported. A job that this manifest creates asks for everything "
@@ -105,11 +111,6 @@ def update(
       horae job update nightly-report --header 'X-Env: prod' --unset label.legacy
       horae job update export --image registry.example/export:5
     """
-    from horae.cli.apply.writes import TRIES_MAX, VERSION_CONFLICT, format_errors
-    from horae.cli.job.manifest import change_job, show_outcome
-    from horae_sdk import Refused
-    from node.interface.errors import Invalid
-
     given = given_flags(options)
     if not given and not unset:
         raise click.UsageError("Specify a field to change, such as --timeout 5m, or use `horae job edit`.")
@@ -146,8 +147,6 @@ def _updated(job: Json, given: dict[str, Any], unset: Sequence[str], values: dic
 
     `values` caches the parsed flags by path, because a file or standard input can be read only once.
     """
-    from horae.cli.job.manifest import definition_of, manifest_of
-
     definition = definition_of(job)
     for name in {"timeout_s", "max_retries", "misfire_policy"} - manifest_of(job).keys():
         del definition[name]  # These defaults depend on other fields, and follow them as in `horae job edit`.
@@ -233,9 +232,6 @@ def edit(server: str, output: str | None, team: str | None, job: str) -> None:
       horae job edit nightly-report
       EDITOR='code --wait' horae job edit nightly-report --team billing
     """
-    from horae.cli.job.edit_session import EditSession
-    from horae.cli.job.manifest import show_outcome
-
     outcome = EditSession(server, call(server, lambda client: find_job(client, job, team))).run()
     if outcome is None:
         click.echo("Edit cancelled, no changes made.", err=True)
@@ -263,9 +259,6 @@ def export(server: str, output: str, selection: Selection) -> None:
       horae job export --team billing
       horae job export --all -o json
     """
-    from horae.cli.apply.diff import progress_of
-    from horae.cli.job.manifest import manifest_of, masked_paths
-
     jobs = call(server, selection.jobs)
     if not jobs:
         raise CommandFailed("No jobs match the selection.")
@@ -291,23 +284,17 @@ def export(server: str, output: str, selection: Selection) -> None:
 
 
 def _has_node_positions(job: Json) -> bool:
-    from executor.base.run_values import names_in, texts_with_run_values
-
     return bool(job["all_nodes"]) and "previous_success_due_at" in names_in(texts_with_run_values(job["target"]))
 
 
 def _timeout(job: Json) -> dict[str, Any]:
     """Return `timeout_s` if it is a long default, which a manifest must name to replace the short one."""
-    from node.interface.timeouts import LONG_TIMEOUTS_S
-
     is_long_default = job["timeout_s"] == LONG_TIMEOUTS_S.get(job["target"]["type"])
     return {"timeout_s": int(job["timeout_s"])} if is_long_default else {}
 
 
 def _interval_mode(job: Json) -> dict[str, Any]:
     """Return `interval_mode` if the job's ticks depend on it."""
-    from node.interface.jobs import has_interval_mode
-
     expressions = [job["schedule"]] if isinstance(job["schedule"], str) else job["schedule"] or []
     has_mode = has_interval_mode(expressions, job["tz"], has_start=job["starts_at"] is not None)
     return {"interval_mode": job["interval_mode"]} if has_mode else {}
@@ -326,6 +313,4 @@ def _source(job: Json) -> dict[str, Any]:
 
 
 def _documents(manifests: Sequence[Json]) -> str:
-    from horae.cli.support.manifests import dump_yaml
-
     return "---\n".join(map(dump_yaml, manifests)).removesuffix("\n")

@@ -1,7 +1,6 @@
 """The `horae job explain` command."""
 
 import re
-from typing import TYPE_CHECKING
 
 import click
 
@@ -9,9 +8,7 @@ from horae.cli.support.api import call, client_options, find_job_id
 from horae.cli.support.findings import COLORS, finding_lines, paragraph
 from horae.cli.support.options import TIME, job_argument, team_option
 from horae.cli.support.output import Json, sanitize, show
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient, ClientError
 
 LOG_LINES = 10
 LOG_LINE_LENGTH_MAX = 500
@@ -53,8 +50,6 @@ def explain(server: str, output: str | None, team: str | None, job: str, at: str
 
 async def _log_tail(client: AsyncClient, run_id: str, attempt: int) -> list[str]:
     """Return the last lines of a log. The explanation is still useful if the log is out of reach."""
-    from horae_sdk import ClientError
-
     try:
         log = (await client.stored_log(run_id, attempt=attempt, max_bytes=LOG_BYTES_MAX)).output
     except ClientError as error:

@@ -1,7 +1,7 @@
 """The `horae job history`, `diff` and `rollback` commands."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -10,10 +10,11 @@ from horae.cli.support.effects import effects_of
 from horae.cli.support.options import job_argument, team_option
 from horae.cli.support.output import Json, fitted_table, format_time, show
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
-    from httpapi.formats.job_definition import Change
+lazy from horae.cli.apply.diff import format_diff
+lazy from horae.cli.job.manifest import Outcome, show_outcome
+lazy from horae.cli.support.changes import raise_problem, step, try_steps
+lazy from horae_sdk import AsyncClient
+lazy from httpapi.formats.job_definition import Change
 
 _VERSION = click.IntRange(1)
 
@@ -76,7 +77,6 @@ def diff(server: str, output: str | None, team: str | None, job: str, first: int
       horae job diff nightly-report
       horae job diff nightly-report 3 5
     """
-    from horae.cli.apply.diff import format_diff
 
     async def work(client: AsyncClient) -> Json:
         return await client.diff_job(await find_job_id(client, job, team), from_version=first, to_version=second)
@@ -89,8 +89,6 @@ def diff(server: str, output: str | None, team: str | None, job: str, first: int
 
 
 def _changes(found: Json) -> Sequence[Change]:
-    from httpapi.formats.job_definition import Change
-
     return [Change(**change) for change in found["changes"]]
 
 
@@ -111,8 +109,6 @@ def rollback(server: str, output: str | None, team: str | None, job: str, number
       horae job rollback nightly-report
       horae job rollback nightly-report 3 --dry-run
     """
-    from horae.cli.job.manifest import Outcome, show_outcome
-    from horae.cli.support.changes import raise_problem, step, try_steps
 
     async def work(client: AsyncClient) -> tuple[int, Outcome]:
         found: Json = await find_job(client, job, team)

@@ -1,7 +1,5 @@
 """The `horae job logs` command."""
 
-from typing import TYPE_CHECKING
-
 import click
 
 from horae.cli.run.logs import LogPrinter, has_failed, last_failure, log_options
@@ -11,9 +9,7 @@ from horae.cli.support.options import job_argument, team_option
 from horae.cli.support.output import Json, format_cause, format_time, sanitize
 from node.base.clock import SystemClock, rfc3339
 from node.base.shell import job_arguments
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient
 
 RUNS_PER_PAGE = 100
 PAGES_MAX = 20

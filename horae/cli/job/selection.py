@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import click
 
@@ -10,9 +10,7 @@ from horae.cli.support.api import CommandFailed, find_job, for_each
 from horae.cli.support.completers import complete_jobs, complete_teams
 from horae.cli.support.options import selector_option
 from horae.cli.support.output import Json
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient
 
 
 class Selection(NamedTuple):

@@ -1,7 +1,7 @@
 """The `horae job` commands that pause, resume, release and delete jobs."""
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -13,9 +13,8 @@ from horae.cli.support.output import Json, cell, format_next_run, format_time, s
 from horae.cli.support.times import parse_end
 from node.base.clock import SystemClock, unix_ms
 from node.base.durations import parse_duration, terms_of
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae.cli.job.bulk import BulkOperation
+lazy from horae_sdk import AsyncClient
 
 _dry_run_option = click.option("--dry-run", is_flag=True, help="List the jobs that would change without changing them.")
 
@@ -58,7 +57,6 @@ def pause(server: str, output: str | None, selection: Selection, dry_run: bool, 
       horae job pause -l db=orders,env=prod --dry-run
       horae job pause --all --team billing
     """
-    from horae.cli.job.bulk import BulkOperation
 
     def is_needed(job: Json) -> bool:
         until, current = options["until"], job.get("paused_until")
@@ -98,8 +96,6 @@ def resume(server: str, output: str | None, selection: Selection, dry_run: bool,
       horae job resume nightly-report --from paused_at
       horae job resume -l db=orders,env=prod
     """
-    from horae.cli.job.bulk import BulkOperation
-
     if _is_bulk(selection, options, is_dry_run=dry_run):
         BulkOperation(
             result="resumed",
@@ -154,8 +150,6 @@ def delete(
       horae job delete nightly-report
       horae job delete -l env=staging --team billing --yes
     """
-    from horae.cli.job.bulk import BulkOperation
-
     if _is_bulk(selection, {"version": version}, is_dry_run=dry_run):
         question = None if yes else "Delete"
         operation = BulkOperation(result="deleted", operation="delete_job", question=question, requires_version=True)

@@ -1,16 +1,14 @@
 """The `horae job ticks` command."""
 
-from typing import TYPE_CHECKING
-
 import click
 
 from horae.cli.support.api import call, client_options, find_job
 from horae.cli.support.options import Time, job_argument, team_option
 from horae.cli.support.output import Json, aligned, sanitize, show
 from node.base.durations import format_duration
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient
+lazy from node.cron.rfc3339 import known_zone, parse_run_at
+lazy from node.cron.zones import pin_tzdata
 
 
 @click.command()
@@ -39,9 +37,6 @@ def ticks(server: str, output: str | None, team: str | None, job: str, from_: st
 
 
 def _as_text(preview: Json) -> str:
-    from node.cron.rfc3339 import known_zone, parse_run_at
-    from node.cron.zones import pin_tzdata
-
     pin_tzdata()
     zone = known_zone(preview["tz"])
     remarks = dict.fromkeys(preview["ticks"], "") | dict.fromkeys(preview["excluded"], "excluded by a calendar")

@@ -1,6 +1,6 @@
 """The `horae job run` command."""
 
-from typing import TYPE_CHECKING
+lazy import asyncio
 
 import click
 
@@ -10,9 +10,8 @@ from horae.cli.support.job_options import parse_json
 from horae.cli.support.options import POSITIVE_DURATION, job_argument, key_option, team_option
 from horae.cli.support.output import Json, show
 from node.base.durations import format_duration
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae.cli.job.wait import wait_for_run
+lazy from horae_sdk import AsyncClient
 
 EXIT_CODES = {"succeeded": 0, "dead": 4, "cancelled": 5, "skipped": 6}
 """Exit codes of --wait by the run's final state. 1 to 3 keep the meanings that they have for every command."""
@@ -86,9 +85,6 @@ def run_job(
 
 def _wait(server: str, run: Json, timeout_s: float | None, **options: bool) -> Json:
     """Return the finished run. If the wait ends before the run does, say how to follow it, and exit."""
-    import asyncio
-
-    from horae.cli.job.wait import wait_for_run
 
     async def work(client: AsyncClient) -> Json:
         async with asyncio.timeout(timeout_s):

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 import click
 
@@ -22,9 +22,7 @@ from horae.cli.support.output import (
 from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.tasks import find_task
 from horae.cli.support.watch import show_or_watch, watch_option
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient
 
 
 def _selection_options[Command: Callable[..., Any]](verb: str) -> Callable[[Command], Command]:

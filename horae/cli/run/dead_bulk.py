@@ -1,7 +1,7 @@
 """Count the dead runs that a filter selects, and redrive or dismiss no others."""
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import click
 
@@ -10,9 +10,7 @@ from horae.cli.support.api import CommandFailed
 from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, progress
 from horae.cli.support.paging import LIMIT_MAX
 from node.base.wording import plural
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient
 
 UNKNOWN_RESULTS = ("attempt lost", "timeout", "run timeout")
 """The causes that leave open what the target has done."""

@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Sequence
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -27,9 +27,7 @@ from horae.cli.support.output import (
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from horae.cli.support.times import format_elapsed, parse_time
 from horae.cli.support.watch import show_or_watch, watch_option
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient
 
 LIST_DEFAULT = 20
 

@@ -14,6 +14,7 @@ from horae.cli.support.api import CommandFailed, call
 from horae.cli.support.completers import complete_runs
 from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, combined
+lazy from horae_sdk import NoQuorum, Refused
 
 if TYPE_CHECKING:
     from horae_sdk import AsyncClient
@@ -116,8 +117,6 @@ class LogPrinter:
 
     async def print_run(self, run_id: str) -> None:
         """Print a run's log, or that of each of its node runs. Raises CommandFailed if output is missing."""
-        from horae_sdk import NoQuorum, Refused
-
         try:
             node_runs = await fetch_node_runs(self.client, run_id)
         except Refused, NoQuorum:  # A log can be read without a quorum.
@@ -166,8 +165,6 @@ class LogPrinter:
 
     async def _bytes_before_tail(self, run_id: str) -> int:
         """Return how many bytes of the attempt's output the stream must skip to start with the last lines."""
-        from horae_sdk import Refused
-
         try:
             log = b"" if self.tail is None else await self.client.run_log(run_id, attempt=self.attempt)
         except Refused:  # The run has not started. The stream reports any other cause.

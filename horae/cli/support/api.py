@@ -4,7 +4,10 @@ import re
 import shlex
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
+lazy import ssl
+lazy from difflib import get_close_matches
 
 import click
 
@@ -22,11 +25,17 @@ from horae.cli.support.contexts import write_cluster_id
 from horae.cli.support.member import installed_config
 from horae.cli.support.output import combined, output_option, sanitize
 from node.base.ulid import resembles_ulid
-
-if TYPE_CHECKING:
-    import ssl
-
-    from horae_sdk import AsyncClient, ClientError, Refused
+lazy from horae.cli.support.throttling import ThrottledPool
+lazy from horae_sdk import (
+    AsyncClient,
+    BadArgument,
+    ClientError,
+    NoQuorum,
+    Refused,
+    Unreachable,
+    WrongCluster,
+    parse_addresses,
+)
 
 CA_HINT = "Set HORAE_CACERT, or the context's --ca-file (`horae context set`), to the CA that signed the certificate."
 SLOW_HINT = "The node may be overloaded, paused or waiting for its disk. Run `horae doctor` to find the cause."
@@ -77,9 +86,6 @@ async def connect(
     **options: Any,
 ) -> AsyncIterator[AsyncClient]:
     """Yield a client that tries each address once, because a person is waiting. Raises BadArgument."""
-    from horae.cli.support.throttling import ThrottledPool
-    from horae_sdk import AsyncClient, parse_addresses
-
     async with ThrottledPool(parse_addresses(server), tls, renew) as transport:
         yield AsyncClient(server, token=token or "", cluster_id=cluster_id, retry_s=0, transport=transport, **options)
 
@@ -89,10 +95,6 @@ def call[T](server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: 
 
     `token` replaces the configured token with one derived from the cluster secret file, or "" for none.
     """
-    import asyncio
-
-    from horae_sdk import BadArgument, ClientError, NoQuorum, Refused, Unreachable, WrongCluster
-
     renew = token_renewal() if token is None else None
     token, token_origin = current_token() if token is None else (token, "the cluster secret file")
     tls = current_tls()
@@ -135,10 +137,6 @@ def call[T](server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: 
 
 async def optional[T](request: Awaitable[T]) -> T | None:
     """Return the response, or None if the request fails or takes OPTIONAL_S, so that a command can do without it."""
-    import asyncio
-
-    from horae_sdk import ClientError
-
     try:
         return await asyncio.wait_for(request, OPTIONAL_S)
     except ClientError, TimeoutError:
@@ -189,8 +187,6 @@ def _has_malformed_run_id() -> bool:
 
 
 def _connection_hint(error: ClientError) -> str:
-    from horae_sdk import Unreachable
-
     if isinstance(error, Unreachable) and error.certificate_rejected:
         return CA_HINT
     if isinstance(error, Unreachable) and error.proxied:
@@ -302,8 +298,6 @@ async def _deleted_job_id(client: AsyncClient, name: str, team: str | None) -> s
 
 async def if_found[T](request: Awaitable[T]) -> T | None:
     """Return the response, or None for status 404."""
-    from horae_sdk import Refused
-
     try:
         return await request
     except Refused as rejection:
@@ -314,8 +308,6 @@ async def if_found[T](request: Awaitable[T]) -> T | None:
 
 async def _similar_names(client: AsyncClient, text: str, team: str | None) -> list[str]:
     """Return the job names that are closest to `text`. One typo leaves its start or its end intact."""
-    from difflib import get_close_matches
-
     half = len(text) // 2
     names: set[str] = set()
     for search in ({"q": text}, {"prefix": text[: max(half - 1, 1)]}, {"q": text[half + 1 :] or text}):
@@ -329,8 +321,6 @@ async def for_each[T](
     items: Iterable[T], work: Callable[[T], Awaitable[None]], *, at_once: int = CONCURRENT_REQUESTS
 ) -> None:
     """Run `work` for the items concurrently. After an error, let the started ones finish and raise it."""
-    import asyncio
-
     remaining = iter(items)
     errors: list[Exception] = []
 

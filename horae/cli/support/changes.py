@@ -2,15 +2,14 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from http import HTTPStatus
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import msgspec
 
 from horae.cli.support.output import Json
 from statemachine.model.limits import CHANGES_MAX
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient, Refused, models
+lazy from horae_sdk import AsyncClient, NoQuorum, Refused, models
+lazy from horae_sdk.errors import from_problem
 
 type Step = models.ChangeRequest
 type StepResult = models.ChangeResultResponse
@@ -57,8 +56,6 @@ async def send_steps(client: AsyncClient, steps: Sequence[Step]) -> AsyncIterato
 
     If the cluster is unavailable, raise NoQuorum after the results of that request. Raises ClientError.
     """
-    from horae_sdk import NoQuorum
-
     for part in in_requests(steps, lambda one: [one]):
         results = await _results(_make(client, part), len(part))
         for result in results:
@@ -70,8 +67,6 @@ async def send_steps(client: AsyncClient, steps: Sequence[Step]) -> AsyncIterato
 
 async def _make(client: AsyncClient, steps: Sequence[Step]) -> models.ChangesValidatedResponse:
     """Make the steps. If the caller may make no change at all, a dry run says which role each of them needs."""
-    from horae_sdk import Refused
-
     try:
         return await client.make_changes(steps)
     except Refused as rejected:
@@ -93,8 +88,6 @@ async def try_steps(client: AsyncClient, steps: Sequence[Step]) -> list[StepResu
 
 async def _results(request: Awaitable[models.ChangesValidatedResponse], count: int) -> list[StepResult]:
     """Return a request's results. If it is refused for its role, size or rate, that is the result of each step."""
-    from horae_sdk import Refused
-
     try:
         return list((await request)["results"])
     except Refused as rejected:
@@ -104,8 +97,6 @@ async def _results(request: Awaitable[models.ChangesValidatedResponse], count: i
 
 
 def rejection_of(result: StepResult) -> Refused | None:
-    from horae_sdk.errors import from_problem
-
     return from_problem(result["problem"]) if "problem" in result else None
 
 

@@ -2,16 +2,16 @@
 
 import re
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
+lazy import asyncio
 
 import click
 from click.shell_completion import CompletionItem
 
 from horae.cli.support.contexts import contexts_path, read_contexts
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
-    from horae_sdk.models import RunResponse
+lazy from horae.cli.support.api import connect
+lazy from horae.cli.support.connection import current_tls, current_token
+lazy from horae_sdk import AsyncClient, ClientError
+lazy from horae_sdk.models import RunResponse
 
 COMPLETION_TIMEOUT_S = 1.5
 """Completion gives up after this time so that it never blocks the shell."""
@@ -29,12 +29,6 @@ def _completer(fetch: Fetch) -> Callable[[click.Context, click.Parameter, str], 
     """Turn `fetch(client, team, prefix)` into a click completion callback that returns nothing on error or timeout."""
 
     def complete(context: click.Context, parameter: click.Parameter, prefix: str) -> Candidates:
-        import asyncio
-
-        from horae.cli.support.api import connect
-        from horae.cli.support.connection import current_tls, current_token
-        from horae_sdk import ClientError
-
         async def request() -> Candidates:
             server, (token, _) = context.params.get("server") or "", current_token()
             async with asyncio.timeout(COMPLETION_TIMEOUT_S), connect(server, token, current_tls()) as client:
@@ -59,8 +53,6 @@ async def complete_jobs(client: AsyncClient, team: str | None, prefix: str) -> C
 @_completer
 async def complete_runs(client: AsyncClient, team: str | None, prefix: str) -> Candidates:
     """Complete the IDs of dead runs and of recent runs of the jobs that are due next."""
-    import asyncio
-
     jobs = (await client.jobs(sort="next_run_at", limit=RECENT_JOBS_MAX))["items"]
     pages = await asyncio.gather(*(client.runs(job["job_id"], limit=RECENT_JOBS_MAX) for job in jobs))
     items = [

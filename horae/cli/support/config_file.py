@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 from click.core import ParameterSource
+lazy import tomlkit
 
 from horae.cli.support.options import FILE, Duration, setting
 from node.base.text import UnreadableText, read_toml
@@ -154,6 +155,4 @@ def print_settings(context: click.Context, values: Mapping[str, Any]) -> None:
 
 def toml_line(name: str, value: object) -> str:
     """Format a setting whose value is a string, path, number or boolean."""
-    import tomlkit
-
     return tomlkit.dumps({name: str(value) if isinstance(value, Path) else value}).removesuffix("\n")

@@ -3,7 +3,8 @@
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+lazy import ssl
 
 import click
 from click.core import ParameterSource
@@ -11,9 +12,6 @@ from click.core import ParameterSource
 from horae.cli.support.contexts import Context, contexts_path, read_cluster_id, read_contexts
 from horae.cli.support.member import Member, own_member
 from node.base.text import UnreadableText, read_secret_text
-
-if TYPE_CHECKING:
-    import ssl
 
 DEFAULT_SERVER = "http://127.0.0.1:8101"
 TOKEN_VARIABLE = "HORAE_TOKEN"
@@ -184,8 +182,6 @@ def current_tls() -> ssl.SSLContext | None:
     file = current_ca_file()
     if file is None:
         return None
-    import ssl
-
     try:
         return ssl.create_default_context(cafile=Path(file).expanduser())
     except (OSError, ssl.SSLError) as error:

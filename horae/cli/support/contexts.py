@@ -10,6 +10,7 @@ from typing import Any
 from urllib.parse import quote
 
 import click
+lazy import tomlkit
 
 from node.base.text import MissingFile, UnreadableText, read_toml
 from raftlog.base.files import replace_file
@@ -35,7 +36,7 @@ class Context:
 @dataclass(frozen=True, kw_only=True)
 class Contexts:
     current: str | None = None
-    known: Mapping[str, Context] = field(default_factory=dict)
+    known: Mapping[str, Context] = frozendict()
 
     def serving(self, servers: str, selected: str | None = None) -> Context | None:
         """Return a context with all these addresses, preferably the chosen one, or else one with a session."""
@@ -118,8 +119,6 @@ def _reject_unknown_keys(path: Path, values: Mapping[str, Any], known: tuple[str
 
 def write_contexts(path: Path, contexts: Contexts) -> None:
     """Write the contexts file atomically with mode 0600. Raises UsageError."""
-    import tomlkit
-
     tables = {
         name: {key: value for key in CONTEXT_KEYS if (value := getattr(context, key)) is not None}
         for name, context in contexts.known.items()

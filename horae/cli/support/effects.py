@@ -6,6 +6,7 @@ import click
 
 from horae.cli.support.output import Json, sanitize
 from node.base.wording import plural
+lazy from httpapi.formats.job_warnings import job_warnings
 
 
 def effects_of(*responses: Json) -> dict[str, Any]:
@@ -25,8 +26,6 @@ def format_effects(response: Json) -> str:
 
 def show_warnings(job: Json, name: object, response: Json) -> None:
     """Print the warnings about a job's definition, and those of the server, which alone knows the calendars."""
-    from httpapi.formats.job_warnings import job_warnings
-
     own = job_warnings(job.get("args"), job.get("schedule"), job)
     for warning in dict.fromkeys([*own, *response.get("warnings", ())]):
         click.echo(sanitize(f"warning: {name}: {warning}"), err=True)

@@ -9,11 +9,19 @@ from functools import cache
 from typing import IO, Any, NamedTuple, get_args
 
 import click
+lazy import msgspec
 
 from horae.cli.support.options import Duration, Number, parse_tags
 from horae.cli.support.output import sanitize
 from node.base.durations import unit_of
 from node.base.text import UnreadableText, read_secret_text, read_text
+lazy from horae.cli.support.manifests import read_manifests
+lazy from horae.cli.support.manifests.files import FILE_BYTES_MAX
+lazy from horae.cli.support.manifests.json_parser import read_json
+lazy from horae.cli.support.manifests.values import InvalidSyntax, InvalidValues, job_shape
+lazy from node.base.shell import ShellOperator, split_command, with_shell
+lazy from statemachine.model.job_spec import EDITABLE_FIELDS, JobRequest
+lazy from statemachine.model.targets import Target
 
 Json = dict[str, Any]
 
@@ -213,11 +221,6 @@ class Flags(NamedTuple):
 @cache
 def job_flags() -> Flags:
     """Return a flag for every field of a job definition."""
-    import msgspec
-
-    from statemachine.model.job_spec import EDITABLE_FIELDS, JobRequest
-    from statemachine.model.targets import Target
-
     _, schemas = msgspec.json.schema_components([JobRequest])
     targets = {}
     for kind in get_args(Target):
@@ -393,8 +396,6 @@ def _read_secret(flag: str, file: IO[bytes]) -> str:
 
 
 def _read_document(flag: str, file: str) -> Any:
-    from horae.cli.support.manifests import read_manifests
-
     documents, errors = read_manifests([file])
     if errors or len(documents) != 1:
         raise click.UsageError(f"{flag}: {errors[0] if errors else 'the file must contain one YAML or JSON document'}")
@@ -402,8 +403,6 @@ def _read_document(flag: str, file: str) -> Any:
 
 
 def _parse_words(flag: str, text: str) -> list[str]:
-    from node.base.shell import ShellOperator, split_command, with_shell
-
     try:
         return split_command(text)
     except ShellOperator as operator:
@@ -432,9 +431,6 @@ def _parse_header(text: str) -> tuple[str, str]:
 
 def parse_json(flag: str, text: str, field: str | None = "args") -> Any:
     """Decode a flag's JSON as the value of a job's `field`, or as a whole job for None. Raises UsageError."""
-    from horae.cli.support.manifests.json_parser import read_json
-    from horae.cli.support.manifests.values import InvalidSyntax, InvalidValues, job_shape
-
     shape = job_shape()
     for name in field.split(".") if field else ():
         shape = shape.fields[name]
@@ -449,8 +445,6 @@ def parse_json(flag: str, text: str, field: str | None = "args") -> Any:
 
 
 def _read_job(file: IO[bytes]) -> Json:
-    from horae.cli.support.manifests.files import FILE_BYTES_MAX
-
     try:
         body = parse_json("-f", read_text(file, FILE_BYTES_MAX), field=None)
     except UnreadableText as error:

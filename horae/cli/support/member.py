@@ -3,14 +3,13 @@
 import os
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from node.base.text import MissingFile, UnreadableText, read_toml
-
-if TYPE_CHECKING:
-    from node.base.keyring import Keyring
+lazy from node.base.access_keys import CLUSTER_TOKEN_S, cluster_token
+lazy from node.base.clock import SystemClock
+lazy from node.base.keyring import Keyring, KeyringError, read_keyring
 
 SYSTEM_CONFIG = Path("/etc/horae/horae.toml")
 
@@ -81,17 +80,12 @@ def _text_settings() -> dict[str, str]:
 
 def bootstrap_token(secret_file: Path) -> str:
     """Return an admin token that is valid for five minutes. Raises UsageError."""
-    from node.base.access_keys import CLUSTER_TOKEN_S, cluster_token
-    from node.base.clock import SystemClock
-
     secret = read_secret_file(secret_file).cluster_secret.primary
     return cluster_token(secret, SystemClock().wall_ms() // 1000 + CLUSTER_TOKEN_S)
 
 
 def read_secret_file(path: Path) -> Keyring:
     """Read a cluster secret file. Raises UsageError."""
-    from node.base.keyring import KeyringError, read_keyring
-
     try:
         return read_keyring(path)
     except KeyringError as error:

@@ -12,6 +12,12 @@ from functools import reduce
 from typing import Any
 
 import click
+lazy import msgspec
+lazy from rich.cells import cell_len
+lazy from rich.console import Console
+lazy from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
+
+lazy from horae.cli.support.manifests import dump_yaml
 
 Json = Mapping[str, Any]
 
@@ -67,11 +73,7 @@ def show(value: Any, output: str | None, as_text: Callable[[Any], str]) -> None:
     if wants_table(output):
         _print(as_text(value))
         return
-    import msgspec
-
     if output == "yaml":
-        from horae.cli.support.manifests import dump_yaml
-
         _print(dump_yaml(msgspec.to_builtins(value)).removesuffix("\n"))
         return
     _print(msgspec.json.format(msgspec.json.encode(value), indent=2))
@@ -162,8 +164,6 @@ def _width(text: str) -> int:
     """Return the terminal columns that a text takes: two for a Japanese character, and none for a combining accent."""
     if text.isascii():  # Most output is, and then does not wait for the import.
         return len(text)
-    from rich.cells import cell_len
-
     return cell_len(text)
 
 
@@ -270,8 +270,6 @@ def fields(pairs: Sequence[tuple[str, Any]]) -> str:
 
 def _format_field(name: str, value: Any) -> str:
     if isinstance(value, dict | list):
-        import msgspec
-
         value = msgspec.json.encode(value).decode()
     text = "-" if value is None else _printable(str(value))
     return colorize(text) if name in STATE_COLUMNS else text
@@ -286,9 +284,6 @@ def progress(label: str, total: int | None, *, min_total: int = 1) -> Iterator[C
     if (total is not None and total < min_total) or sys.stderr is None or not sys.stderr.isatty():
         yield lambda steps=1: None
         return
-    from rich.console import Console
-    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
-
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
     with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
         task = bar.add_task(label, total=total)
@@ -306,8 +301,6 @@ def status_line() -> Iterator[Callable[[str], None]]:
             if status is not None:
                 status.update(text)
             elif sys.stderr is not None and sys.stderr.isatty():
-                from rich.console import Console
-
                 status = stack.enter_context(Console(stderr=True).status(text))
 
         yield update

@@ -1,14 +1,12 @@
 """Pagination for list commands."""
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from horae.cli.support.output import Json, combined, status_line
-
-if TYPE_CHECKING:
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient
 
 LIMIT_DEFAULT = 50
 LIMIT_MAX = 500

@@ -3,17 +3,18 @@
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
+lazy import asyncio
 
 import click
+lazy import msgspec
+lazy from rich.console import Console, Group
+lazy from rich.live import Live
+lazy from rich.text import Text
 
 from horae.cli.support.api import call
 from horae.cli.support.output import Json, sanitize, show, wants_table
-
-if TYPE_CHECKING:
-    from rich.console import Console
-
-    from horae_sdk import AsyncClient
+lazy from horae_sdk import AsyncClient, NoQuorum, Unreachable
 
 WATCH_EVERY_S = 2.0
 
@@ -59,8 +60,6 @@ def show_or_watch(
 
 async def poll_forever(client: AsyncClient, work: Callable[[AsyncClient], Awaitable[Json]], screen: Screen) -> None:
     """Poll until interrupted. Connection and quorum errors are raised on the first poll, or if `screen` gives up."""
-    from horae_sdk import NoQuorum, Unreachable
-
     has_result = False
     while True:
         try:
@@ -73,8 +72,6 @@ async def poll_forever(client: AsyncClient, work: Callable[[AsyncClient], Awaita
 
 
 async def _pause() -> None:
-    import asyncio
-
     await asyncio.sleep(WATCH_EVERY_S)
 
 
@@ -85,8 +82,6 @@ class _Lines:
         self._last: bytes | None = None
 
     def show(self, value: Json) -> None:
-        import msgspec
-
         line = msgspec.json.encode(value)
         if line != self._last:
             click.echo(line)
@@ -103,10 +98,6 @@ class Terminal:
     """
 
     def __init__(self, as_text: Callable[[Any], str], console: Console | None = None) -> None:
-        from rich.console import Console
-        from rich.live import Live
-        from rich.text import Text
-
         self._as_text = as_text
         self._console = console or Console()
         self._live = Live(console=self._console, screen=True, auto_refresh=False)
@@ -122,15 +113,10 @@ class Terminal:
         self._console.print(self._result, soft_wrap=True)  # do not crop: IDs must stay copyable
 
     def show(self, value: Json) -> None:
-        from rich.text import Text
-
         self._result = Text.from_ansi(self._as_text(value), no_wrap=True, overflow="crop")
         self._live.update(self._result, refresh=True)
 
     def show_error(self, message: str) -> bool:
-        from rich.console import Group
-        from rich.text import Text
-
         error = Text(f"\n{sanitize(message)}", style="red")
         self._live.update(Group(self._result, error), refresh=True)
         return True

@@ -10,7 +10,7 @@ import sysconfig
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import click
 from click import ClickException
@@ -23,9 +23,7 @@ from horae.cli.tools.demo_tasks import sample_tasks
 from horae.cli.tools.demo_view import Feed, line, screen
 from horae_sdk import AsyncClient, ClientError, Refused
 from node.launcher.process import NodeProcess
-
-if TYPE_CHECKING:
-    from horae_sdk.models import JobRequest
+lazy from horae_sdk.models import JobRequest
 
 START_TIMEOUT_S = 30.0
 POLL_S = 0.5

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 from node.cron.syntax.errors import ParseError, quoted
@@ -27,7 +27,7 @@ class FieldKind:
     name: str
     first: int
     last: int
-    names: Mapping[str, int] = field(default_factory=dict)
+    names: Mapping[str, int] = frozendict()
     hashed_last: int
     """Largest value that `H` without a range can pick. For day of month it is 28, which exists in every month."""
 

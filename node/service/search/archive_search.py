@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from threading import Event
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
@@ -13,9 +13,7 @@ from node.base.s3 import in_store_thread
 from node.interface.errors import Unavailable
 from node.service.core.paging import PAGE_BYTES_MAX, SEARCH_S
 from statemachine.model.history_files import HistoryFile
-
-if TYPE_CHECKING:
-    from node.archive.parquet.query import Query
+lazy from node.archive.parquet.query import Query
 
 SEARCHES_MAX = 4
 """Concurrent searches on one node. One team gets up to half."""
@@ -43,8 +41,6 @@ async def search[T](store: ArchiveStore, clock: Clock, files: list[HistoryFile],
         return clock.monotonic() - started_s > (SEARCH_S if found else EMPTY_SEARCH_S)
 
     def run() -> T:
-        from node.archive.parquet.query import Query  # only nodes that have an archive load pyarrow
-
         query = Query(files, lambda file: _open(store, file), bytes_max=PAGE_BYTES_MAX, is_out_of_time=is_out_of_time)
         return ask(query)
 

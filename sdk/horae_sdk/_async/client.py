@@ -7,7 +7,7 @@ import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import Any, Literal, Self
 
 import httpx
 
@@ -32,9 +32,7 @@ from horae_sdk._requests import (
     without_password,
 )
 from horae_sdk.errors import BadArgument, NoQuorum, Refused, Unreachable
-
-if TYPE_CHECKING:
-    from horae_sdk import models
+lazy from horae_sdk import models
 
 Consistency = Literal["linearizable", "local"]
 

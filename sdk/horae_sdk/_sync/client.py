@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import Any, Literal, Self
 
 import httpx
 
@@ -33,9 +33,7 @@ from horae_sdk._requests import (
 )
 from horae_sdk._sync.transport import Transport
 from horae_sdk.errors import BadArgument, NoQuorum, Refused, Unreachable
-
-if TYPE_CHECKING:
-    from horae_sdk import models
+lazy from horae_sdk import models
 
 Consistency = Literal["linearizable", "local"]
 

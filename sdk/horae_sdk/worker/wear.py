@@ -4,6 +4,7 @@ import mmap
 import sys
 from dataclasses import dataclass
 from pathlib import Path
+lazy import resource  # Windows lacks it, and must get as far as the command's explanation.
 
 from horae_sdk.errors import BadArgument
 
@@ -14,8 +15,6 @@ def memory_mib() -> int:
     """Return this process's resident memory. Outside Linux, only its peak is available, which macOS gives in bytes."""
     if sys.platform == "linux":
         return int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE >> 20
-    import resource  # Windows lacks it, and must get as far as the command's explanation.
-
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 20
 
 

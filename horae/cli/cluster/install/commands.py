@@ -9,6 +9,14 @@ from horae.cli.support.api import CommandFailed
 from horae.cli.support.member import SYSTEM_CONFIG
 from horae.cli.support.options import Duration, NumberRange
 from horae.cli.support.output import combined
+lazy from horae.cli.cluster.install import joining, systemd
+lazy from horae.cli.cluster.install.address import NodeAddress, parse_host, parse_servers
+lazy from horae.cli.cluster.install.directory import CONFIG, NodeDirectory, read_file
+lazy from horae.cli.cluster.install.founding import found, found_restored
+lazy from horae.cli.cluster.install.join_token import JoinToken
+lazy from horae.cli.cluster.install.local_node import LocalNode
+lazy from horae.cli.cluster.install.systemd import Service
+lazy from node.interface.joining import InviteRequest
 
 NODE_METAVAR = "[NODE=]HOST[:HTTP_PORT[:RAFT_PORT]]"
 
@@ -90,11 +98,6 @@ def init(
       horae cluster init 10.0.0.1 --systemd
       horae cluster init localhost --dir trial --name trial --members 1
     """
-    from horae.cli.cluster.install.address import NodeAddress, parse_host
-    from horae.cli.cluster.install.directory import CONFIG, NodeDirectory
-    from horae.cli.cluster.install.founding import found, found_restored
-    from horae.cli.cluster.install.systemd import Service
-
     if len(nodes) > 1:
         raise click.UsageError("Give only this machine's address. The command prints the line that the others run.")
     if NAME.fullmatch(name) is None:
@@ -135,11 +138,6 @@ def invite(path: Path, nodes: int, lifetime_s: int) -> None:
     Example:
       horae cluster invite --nodes 2
     """
-    from horae.cli.cluster.install import systemd
-    from horae.cli.cluster.install.directory import CONFIG, read_file
-    from horae.cli.cluster.install.local_node import LocalNode
-    from node.interface.joining import InviteRequest
-
     config = path.resolve() / CONFIG
     if read_file(config) is None:
         raise CommandFailed(
@@ -181,12 +179,6 @@ def join(
     Example:
       horae cluster join 10.0.0.1:8101 --token "$TOKEN" --systemd
     """
-    from horae.cli.cluster.install import joining
-    from horae.cli.cluster.install.address import parse_servers
-    from horae.cli.cluster.install.directory import NodeDirectory
-    from horae.cli.cluster.install.join_token import JoinToken
-    from horae.cli.cluster.install.systemd import Service
-
     addresses, join_token = parse_servers(servers), JoinToken.parse(token)
     directory = NodeDirectory(path, data_dir)
     service = Service(directory) if systemd else None

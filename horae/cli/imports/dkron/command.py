@@ -3,6 +3,8 @@
 import click
 
 from horae.cli.imports.options import ImportOptions, import_options
+lazy from horae.cli.imports.dkron.job import Settings, convert_job
+lazy from horae.cli.imports.importer import read_input, run_cluster_import
 
 
 @click.group()
@@ -36,9 +38,6 @@ def import_jobs(
       curl -s http://dkron:8080/v1/jobs | horae dkron import - --dry-run
       horae dkron import backup.json --team ops --one-node
     """
-    from horae.cli.imports.dkron.job import Settings, convert_job
-    from horae.cli.imports.importer import read_input, run_cluster_import
-
     settings = Settings(tz=tz, team=team, cluster=options.cluster, is_one_node=one_node, notifies_owner=notify_owner)
     imported = [convert_job(document, settings) for document in read_input(files, options)]
     run_cluster_import(imported, options, noun="Dkron jobs", files=files)

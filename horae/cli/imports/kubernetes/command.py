@@ -6,6 +6,8 @@ import click
 
 from horae.cli.imports.options import ImportOptions, import_options
 from horae.cli.support.output import sanitize
+lazy from horae.cli.imports.importer import read_input, run_cluster_import
+lazy from horae.cli.imports.kubernetes.cronjob import Settings, convert_cronjob
 
 
 @click.group()
@@ -49,9 +51,6 @@ def import_manifests(
       horae k8s import cronjob.yaml --dry-run
       kubectl get cronjobs -A -o yaml | horae k8s import - --source prod
     """
-    from horae.cli.imports.importer import read_input, run_cluster_import
-    from horae.cli.imports.kubernetes.cronjob import Settings, convert_cronjob
-
     settings = Settings(cluster=options.cluster, is_lossy=lossy, **given)
     if lossy and settings.target != "container":
         raise click.UsageError("--lossy needs --target container. A kubernetes target keeps every field.")

@@ -17,7 +17,7 @@ class Document(msgspec.Struct, frozen=True, kw_only=True):
     file: str
     place: str
     body: Any
-    lines: Mapping[str, int] = msgspec.field(default_factory=dict)
+    lines: Mapping[str, int] = frozendict()
     defaults: Sequence[Document] = ()
     """The documents whose fields were merged into `body`, nearest first."""
     has_team: bool = True

@@ -15,6 +15,8 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec import inspect
 
+lazy from statemachine.model.job_spec import JobRequest
+
 DEPTH_MAX = 100
 TOO_DEEP = f"document is nested too deeply; the limit is {DEPTH_MAX} levels"
 PROBLEMS_MAX = 20
@@ -68,7 +70,7 @@ class Shape(NamedTuple):
 
     read: Callable[[str], Any]
     """Return the value of a spelling. Raises ValueError."""
-    fields: Mapping[str, Shape] = {}
+    fields: Mapping[str, Shape] = frozendict()
     others: Shape | None = None
     """The shape of the members that `fields` does not name. By default, they inherit this one."""
 
@@ -178,8 +180,6 @@ KUBECTL = Shape(_read_as_kubectl)
 @cache
 def job_shape() -> Shape:
     """Return the shape of a job. It also fits the other kinds of documents, whose text fields have the same names."""
-    from statemachine.model.job_spec import JobRequest
-
     job = _shape_of(inspect.type_info(JobRequest))
     return job._replace(fields={**job.fields, "pause_reason": TEXT, "renamed_from": TEXT})
 
