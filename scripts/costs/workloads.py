@@ -2,6 +2,7 @@
 
 import contextlib
 import gc
+import glob  # noqa: F401 - preloaded, because pathlib imports it lazily
 import multiprocessing
 import tempfile
 from collections.abc import Callable, Collection, Sequence
