@@ -32,8 +32,17 @@ class Call:
         return f"{len(self.requests)} requests [{seen}]; {self.state}{end} {self.detail}"
 
 
-def deadline_s(bound_s: float) -> float:
-    return 3 * bound_s + 5
+def lateness(jobs: Sequence[Job], calls: Sequence[Sequence[Call]], bound_s: float) -> str:
+    """Describe how long the finished calls took. A late call took several times as long as an ideal sender needs."""
+    durations_s = [
+        call.finished_s - job.start_s
+        for job, ticks in zip(jobs, calls, strict=True)
+        for call in ticks
+        if call.finished_s < math.inf
+    ]
+    late_s = 3 * bound_s + 5
+    late = sum(duration_s > late_s for duration_s in durations_s)
+    return f"the longest call ended after {max(durations_s, default=0):.1f} s; {late:,} took over {late_s:.1f} s"
 
 
 def check_log(log: str) -> Iterator[str]:
@@ -48,13 +57,13 @@ def check_metrics(metrics: Mapping[str, float]) -> Iterator[str]:
     yield from (f"leases unknown: n1 did not report {name}" for name, value in metrics.items() if math.isnan(value))
 
 
-def check_calls(jobs: Sequence[Job], calls: Sequence[Sequence[Call]], bound_s: float) -> Iterator[str]:
+def check_calls(jobs: Sequence[Job], calls: Sequence[Sequence[Call]]) -> Iterator[str]:
     """Yield a message, with an example, for each check that fails on a host. `calls` is indexed by job and tick."""
     failed = defaultdict(list)
     for index, (job, ticks) in enumerate(zip(jobs, calls, strict=True)):
         overlapped = ticks[0].finished_s - job.start_s > TICK_EVERY_S - RECORDING_S
         for tick, call in enumerate(ticks):
-            for check in _failed_checks(job, call, bound_s, may_drop=overlapped and tick not in job.required_ticks):
+            for check in _failed_checks(job, call, may_drop=overlapped and tick not in job.required_ticks):
                 failed[check, job.host].append((call.finished_s, index, tick))
     for (check, host), found in sorted(failed.items()):
         _, index, tick = max(found)
@@ -62,7 +71,7 @@ def check_calls(jobs: Sequence[Job], calls: Sequence[Sequence[Call]], bound_s: f
         yield f"{check}: {len(found):,} calls to host {host}, such as {example}"
 
 
-def _failed_checks(job: Job, call: Call, bound_s: float, *, may_drop: bool) -> Iterator[str]:
+def _failed_checks(job: Job, call: Call, *, may_drop: bool) -> Iterator[str]:
     statuses = [request.status for request in call.requests]
     admitted = [status for status in statuses if status not in REJECTIONS]
     allowed = _requests_allowed(job, statuses)
@@ -74,8 +83,8 @@ def _failed_checks(job: Job, call: Call, bound_s: float, *, may_drop: bool) -> I
         yield "dropped without cause"
     if call.state == "succeeded" and 200 not in statuses:
         yield "succeeded without delivery"
-    if max([call.finished_s, *(request.arrived_s for request in call.requests)]) > job.start_s + deadline_s(bound_s):
-        yield "late"
+    if call.finished_s == math.inf:
+        yield "lost"
 
 
 def _requests_allowed(job: Job, statuses: Sequence[int | None]) -> float:

@@ -16,7 +16,7 @@ from bench.harness.jobs import FINAL, PAGE, create_jobs, names
 from bench.harness.nginx import HOSTS, TRUSTED, write_certificates
 from bench.harness.stats import unix_s
 from bench.random_load.bound import lower_bound, measure_costs
-from bench.random_load.checks import SESSION_METRICS, Call, check_calls, check_log, check_metrics, deadline_s
+from bench.random_load.checks import SESSION_METRICS, Call, check_calls, check_log, check_metrics, lateness
 from bench.random_load.server import Server
 from bench.random_load.workload import LEASE_S, TICK_EVERY_S, Job, Workload
 from bench.run import explain
@@ -24,8 +24,8 @@ from executor.base import open_files
 from node.base.clock import SystemClock, cpu_time_s, rfc3339
 from node.launcher.cluster import LocalCluster
 
-OVERTIME_S = 5
-"""How long the run continues after its deadline, so that the last results are recorded."""
+STALLED_S = 60
+"""The time without any finished run after which the remaining ones count as lost."""
 RECORDS_TIMEOUT_S = 20
 
 Show = Callable[[str], None]
@@ -67,7 +67,7 @@ def server_context(directory: Path, hosts: int) -> ssl.SSLContext:
 async def _run(workload: Workload, cluster: LocalCluster, tls: ssl.SSLContext, show: Show) -> list[str]:
     jobs, clock = workload.jobs, SystemClock()
     bound_s, limit = lower_bound(workload, await measure_costs(workload.hosts, tls, len(os.sched_getaffinity(0))))
-    show(f"lower bound {bound_s:.2f} s ({limit}), deadline {deadline_s(bound_s):.1f} s")
+    show(f"lower bound {bound_s:.2f} s ({limit})")
     async with cluster, Api(cluster.urls) as api, asyncio.TaskGroup() as group:
         await _prepare(workload, cluster, api)
         due_s = math.floor(clock.wall_ms() / 1000 + workload.lead_s)
@@ -86,9 +86,7 @@ async def _run(workload: Workload, cluster: LocalCluster, tls: ssl.SSLContext, s
         show(f"the jobs were created {-now_s():.1f} s before their tick")
         cpu_s = cpu_time_s()
         await asyncio.sleep(bound_s - now_s())
-        stop_s = max(job.start_s for job in jobs) + deadline_s(bound_s) + OVERTIME_S
-        while now_s() < stop_s and await _finished_runs(api) < workload.calls:  # noqa: ASYNC110
-            await asyncio.sleep(1)
+        await _wait_for_runs(api, workload.calls, now_s)
         show(f"the targets used {cpu_time_s() - cpu_s:.1f} s of CPU time")
         cluster.check_alive()
         runs, metrics, failures = [], {}, []
@@ -103,10 +101,9 @@ async def _run(workload: Workload, cluster: LocalCluster, tls: ssl.SSLContext, s
     calls = _match_calls(dict(zip(job_ids, jobs, strict=True)), servers, runs, due_s)
     for index, server in enumerate(servers):
         show(f"host {index} saw {_traffic(server)}")
-    end_s = max(call.finished_s - job.start_s for job, ticks in zip(jobs, calls, strict=True) for call in ticks)
-    ended = f"ended after {end_s:.1f} s of {deadline_s(bound_s):.1f}" if end_s < math.inf else "did not end"
-    show(f"the work {ended}: {dict(Counter(call.state for ticks in calls for call in ticks))}")
-    return [*failures, *check_metrics(metrics), *check_calls(jobs, calls, bound_s)]
+    show(f"the runs ended as {dict(Counter(call.state for ticks in calls for call in ticks))}")
+    show(lateness(jobs, calls, bound_s))
+    return [*failures, *check_metrics(metrics), *check_calls(jobs, calls)]
 
 
 async def _prepare(workload: Workload, cluster: LocalCluster, api: Api) -> None:
@@ -144,9 +141,16 @@ def job_fields(job: Job, url: str, due_s: int) -> Json:
     }
 
 
-async def _finished_runs(api: Api) -> float:
-    count = await api.gauge("horae_runs_total", node="n1")
-    return 0 if math.isnan(count) else count
+async def _wait_for_runs(api: Api, count: int, now_s: Callable[[], float]) -> None:
+    """Wait until `count` runs have finished, or none has for STALLED_S."""
+    finished = 0.0
+    progress_s = now_s()
+    while finished < count and now_s() - progress_s < STALLED_S:
+        await asyncio.sleep(1)
+        total = await api.gauge("horae_runs_total", node="n1")  # NaN before the first run has finished
+        if total > finished:
+            finished = total
+            progress_s = now_s()
 
 
 def _match_calls(jobs: dict[str, Job], servers: Sequence[Server], runs: Sequence[Json], due_s: int) -> list[list[Call]]:

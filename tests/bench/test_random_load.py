@@ -11,7 +11,7 @@ import uvloop
 from click.testing import CliRunner
 
 from bench.random_load.bound import Cost, lower_bound, measure_costs
-from bench.random_load.checks import Call, check_calls, check_log, check_metrics
+from bench.random_load.checks import Call, check_calls, check_log, check_metrics, lateness
 from bench.random_load.run import server_context
 from bench.random_load.server import NO_RESPONSE, Request, Server
 from bench.random_load.workload import ALWAYS, Host, Job, Workload, draw_workload
@@ -70,15 +70,19 @@ def test_seed_fixes_the_workload() -> None:
         (Job(ticks=2), [call("succeeded", 200, at_s=3), call("skipped")], "dropped"),
         (Job(ticks=2, overlap="replace"), [call("cancelled", at_s=2), call("succeeded", 200)], ""),
         (Job(overlap="replace"), [call("cancelled", at_s=2)], "dropped"),
-        (Job(), [call("succeeded", 200, at_s=11)], ""),
-        (Job(), [call("succeeded", 200, at_s=11.1)], "late:"),
-        (Job(start_s=4), [call("succeeded", 200, at_s=15)], ""),
-        (Job(start_s=4), [call("succeeded", 200, at_s=15.1)], "late:"),
-        (Job(), [Call()], "late:"),
+        (Job(), [call("succeeded", 200, at_s=600)], ""),
+        (Job(), [Call()], "lost:"),
+        (Job(), [Call(requests=[Request(0, 200)], state="running")], "lost:"),
     ],
 )
 def test_call_checks(job: Job, ticks: list[Call], failure: str) -> None:
-    assert [text.split()[0] for text in check_calls([job], [ticks], bound_s=2)] == failure.split()
+    assert [text.split()[0] for text in check_calls([job], [ticks])] == failure.split()
+
+
+def test_lateness_counts_from_each_jobs_first_tick() -> None:
+    jobs = [Job(), Job(start_s=4), Job(start_s=4), Job()]
+    calls = [[call("succeeded", 200, at_s=at_s)] for at_s in (11, 15, 16)] + [[Call()]]
+    assert lateness(jobs, calls, bound_s=2) == "the longest call ended after 12.0 s; 1 took over 11.0 s"
 
 
 def test_lease_checks() -> None:

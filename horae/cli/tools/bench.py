@@ -75,8 +75,8 @@ def bench(
     and `all` every one. Callbacks are timed at nginx, which must be installed. The exit code is 1 if a benchmark could
     not finish.
 
-    `random` draws a workload from a seed, and needs no nginx. Its exit code is 1 if a lease lapses, a call repeats or
-    dies without cause, or the work ends late.
+    `random` draws a workload from a seed, and needs no nginx. Its exit code is 1 if a lease lapses, or a call is
+    lost, or repeats or dies without cause. It also reports how late the calls were.
 
     \b
     Examples:
