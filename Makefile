@@ -13,7 +13,7 @@ UV := $(VENV)/bin/uv --quiet --system-certs pip
 PYTEST := $(VENV)/bin/python -m pytest
 LIVE_TESTS := $(addprefix tests/,browser cluster horae node/alerts packaging raftlog/ipc \
 	$(addprefix raftlog/cluster/,test_disk_full.py test_failover.py test_performance.py test_snapshot_transfer.py))
-UPGRADE_TESTS := $(addprefix tests/cluster/operations/,test_rollback.py test_upgrade_from_previous_release.py)
+UPGRADE_TESTS := tests/cluster/docs $(addprefix tests/cluster/operations/,test_rollback.py test_upgrade_by_conversion.py)
 PACKAGES := horae node raftlog statemachine httpapi executor chaos bench sdk/horae_sdk
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
 FAST := (smoke or not (slow or cluster))
@@ -21,16 +21,12 @@ SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,rest
 # SEED=N sets the first seed of chaos, fuzz, power-cut, soak and bench-random, and selects the sample.
 SEED :=
 SEED_FLAG := $(if $(SEED),--seed $(SEED))
-# SAMPLE=0.1 runs a tenth of the simulated seeds, of the mutants, or of each long test's cases.
+# SAMPLE=0.1 runs a tenth of the seeds, of the mutants, or of the long tests.
 SAMPLE := 1
 sampled = $(shell awk 'BEGIN { n = $(1) * $(SAMPLE); print int(n) + (n > int(n)) }')
 SAMPLE_FLAGS := --sample $(SAMPLE) $(SEED_FLAG)
-# Each command of a qualification step ends by printing how much it ran. scripts/qualification/samples.py adds these lines up.
-count = && echo 'sample: $(1) of $(2) $(3)'
-seeds = --seeds $(call sampled,$(1)) $(call count,$(call sampled,$(1)),$(1),seeds)
-COUNT_CAMPAIGN := $(call count,1,1,fault campaigns)
-COUNT_CASES := -p scripts.qualification.sampling
-PYTEST_LONG := $(PYTEST) -m long -o faulthandler_timeout=0 --hypothesis-profile=ci $(COUNT_CASES) $(SAMPLE_FLAGS)
+seeds = --seeds $(call sampled,$(1))
+PYTEST_LONG := $(PYTEST) -m long -o faulthandler_timeout=0 --hypothesis-profile=ci -p scripts.qualification.sampling $(SAMPLE_FLAGS)
 TEST_FLAGS :=
 SOAK_DURATION :=
 RARELY_IMPORTED := site-packages/(mypyc?|babel|django/contrib|pygments/lexers|selenium|.*/tests)/
@@ -84,12 +80,12 @@ test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos
 	$(PYTEST_LONG) -n auto $(addprefix --ignore=,$(LIVE_TESTS))
 	$(PYTEST) -n auto -m 'hypothesis and not long' --hypothesis-profile=ci -o faulthandler_timeout=0
 
-test-upgrade: $(DEV)  ## Upgrade from the previous release with crashes, then to the next build and back, under load (needs the Git history)
+test-upgrade: $(DEV)  ## Convert old data with crashes, roll to the next build and back, and run the docs of the previous release (needs the Git history)
 	$(PYTEST_LONG) $(UPGRADE_TESTS)
 
 test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docker Compose (needs root and micromamba)
 	scripts/install-kubernetes $(KUBERNETES_TOOLS)
-	scripts/with-kubernetes $(PYTEST) $(COUNT_CASES) -m kubernetes tests/kubernetes
+	scripts/with-kubernetes $(PYTEST) -m kubernetes tests/kubernetes
 
 test-tools: $(DEV)  ## Install Docker, Chromium and the other programs that some tests need (system packages need root)
 	scripts/install-test-tools $(VENV)/bin
@@ -129,34 +125,33 @@ chaos-sim: $(DEV)
 
 chaos-live: test-tools
 	rm -rf build/next && $(VENV)/bin/python -m scripts.next_build build/next
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --upgrade-to build/next $(COUNT_CAMPAIGN)
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --workers 0 --upgrade-to build/next $(COUNT_CAMPAIGN)
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --nemesis kill-worker,pause-worker,partition-worker,kill-gateway,revoke-token $(COUNT_CAMPAIGN)
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --upgrade-to build/next
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --workers 0 --upgrade-to build/next
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --nemesis kill-worker,pause-worker,partition-worker,kill-gateway,revoke-token
 
 # The attack saturates the nodes' cores. Beside other work, the other team is late whatever Horae does.
 chaos-hostile: test-tools
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 10s --hostile --nemesis kill,pause $(COUNT_CAMPAIGN)
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 10s --hostile --nemesis kill,pause
 
 chaos-short: test-tools  ## Inject a few faults into a real cluster (about 2 minutes)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)
 
 mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catches each (an hour or more)
 	$(VENV)/bin/python -m scripts.mutants.run $(SAMPLE_FLAGS)
-	@$(VENV)/bin/python -m scripts.qualification.count_mutants $(SAMPLE)
 
 # A count of seeds, because a time limit would test less on a busy machine.
 fuzz: $(DEV)  ## Send random API request sequences on virtual time (about 15 minutes)
 	$(VENV)/bin/horae chaos fuzz $(SEED_FLAG) $(call seeds,240)
 
 power-cut: $(DEV)  ## Cut the power of real nodes under load, which drops their unsynced writes (9 minutes; needs root)
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 4m --nemesis power-cut $(COUNT_CAMPAIGN)
-	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --nemesis power-cut,wipe,defrag $(COUNT_CAMPAIGN)
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 4m --nemesis power-cut
+	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --nemesis power-cut,wipe,defrag
 
 soak: test-tools  ## Check that a real cluster leaks nothing under a steady load with faults (90 minutes, or SOAK_DURATION=30m)
 	$(VENV)/bin/python -m scripts.qualification.soak $(SEED_FLAG) $(if $(SOAK_DURATION),--duration $(SOAK_DURATION))
 
 bench-random: $(RUNTIME)  ## Check delivery under 20 random workloads (about 12 minutes; needs an idle machine)
-	$(VENV)/bin/horae bench random $(SEED_FLAG) --runs 20 $(call count,20,20,seeds)
+	$(VENV)/bin/horae bench random $(SEED_FLAG) --runs $(call sampled,20)
 
 bench-peers: $(DEV) $(PEER)/bin/procrastinate $(PEER)/lib/node_modules/graphile-worker  ## Compare Horae with Graphile Worker and procrastinate (10 minutes; needs micromamba, Node.js and nginx)
 	$(VENV)/bin/python -m scripts.peers.run --peers $(PEER) --save bench/results.json
@@ -170,11 +165,11 @@ $(PEER)/bin/procrastinate: | $(DEV)
 	$(VENV)/bin/python -m venv --without-pip $(PEER)
 	$(UV) install --python $(PEER)/bin/python procrastinate 'psycopg[binary]'
 
-qualify: test-tools  ## Run or resume a sample of the long checks, or only STEPS='fuzz soak' (at most two hours; needs root)
-	$(VENV)/bin/python -m scripts.qualification.driver $(STEPS)
+qualify: test-tools  ## Run fixed seeds and samples of the long checks, which `make release` requires (about an hour; needs root)
+	$(VENV)/bin/python -m scripts.qualification.driver qualify
 
-nightly: test-tools  ## Run the steps of `make qualify` at full length on fresh seeds (several hours; needs root)
-	$(VENV)/bin/python -m scripts.qualification.driver --nightly $(STEPS)
+nightly: test-tools  ## Run the steps of `make qualify` in full on a fresh seed, or only STEPS='fuzz soak' (several hours; needs root)
+	$(VENV)/bin/python -m scripts.qualification.driver nightly $(STEPS)
 
 wheel: $(RUNTIME)  ## Build the server's and the SDK's wheel in dist/
 	rm -rf dist/*.whl
@@ -192,7 +187,7 @@ build/standalone/launcher: scripts/standalone/launcher.go scripts/standalone/go.
 	@command -v go >/dev/null || { echo "The binary's launcher needs Go. Install it and put it on the PATH." >&2; exit 1; }
 	CGO_ENABLED=0 go build -C scripts/standalone -buildvcs=false -trimpath -ldflags=-s -o $(abspath $@)
 
-release: $(DEV)  ## Build and test the wheels, the binary, the image and the chart in dist/release; publishes nothing
+release: $(DEV)  ## Build and test the wheels, the binary, the image and the chart of a qualified commit in dist/release; publishes nothing
 	scripts/release $(VENV)
 
 lock: $(RUNTIME)  ## Update requirements.lock after a change to pyproject.toml; UPGRADE=--upgrade takes new versions

@@ -12,8 +12,25 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
+  qualify:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the upgrade tests take earlier releases from the history
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: sudo env "PATH=$PATH" make qualify
+      - if: always()
+        uses: actions/upload-artifact@v6
+        with:
+          name: qualification
+          path: build/qualify
+
   build:
     runs-on: ubuntu-24.04
+    needs: qualify
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
@@ -22,6 +39,10 @@ jobs:
       - name: Check that the tag names the project's version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" pyproject.toml
       - uses: ./.github/actions/setup
+      - uses: actions/download-artifact@v7
+        with:
+          name: qualification
+          path: build/qualify
       - run: make release
       - uses: actions/upload-artifact@v6
         with:

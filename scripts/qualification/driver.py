@@ -1,47 +1,34 @@
-"""`make qualify`: run a sample of the long checks, and record each result and how much was run."""
+"""Run the long checks: fixed seeds and samples for `make qualify`, or fresh seeds in full for `make nightly`."""
 
 import asyncio
-import fcntl
 import os
 import re
 import secrets
 import signal
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from enum import Enum, auto
 from pathlib import Path
-from typing import Literal
 
 import click
 import msgspec
 
 from bench.harness.machine import describe_machine
-from scripts.qualification.samples import Sample, read_sample
 
-TIME_LIMIT_S = 2 * 3600
+GATE_SEED = 1
 CLEAN_UP_S = 60
 """The time that an interrupted step gets to stop its nodes and remove its mounts."""
 LOGS = Path("build/qualify")
 RECORD = LOGS / "qualification.json"
-"""scripts/release copies this file to the artefacts."""
+"""It exists only if every step has passed. scripts/release requires it, and copies it to the artefacts."""
 PYTEST_OPTIONS = "-rfEs --color=no -o verbosity_test_cases=1"
 """With a line per test, the log names a failure long before the step ends."""
 SKIPPED = re.compile(r"^SKIPPED .*|^.*; (?:skipping .* faults|injecting only .*)$", re.MULTILINE)
 """The lines in which pytest and `horae chaos live` report what they left out."""
 OWN_NETWORK = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
-
-# Git pathspecs. A step lists what cannot affect it, so that a new folder affects every step.
-NOT_CODE = ("docs", "*.md", "mkdocs.yml", "bench/results.json", "tests", ".ci", ".github")
-ASSETS = ("deploy", "examples", "httpapi/ui", "scripts/standalone")
-SIMULATORS = ("chaos/sim", "chaos/fuzz", "scripts/mutants")
-CHAOS = (*SIMULATORS, "chaos/checkers", "chaos/model")
-CLIENTS = tuple(f"horae/cli/{name}" for name in ("apply", "cluster", "commands", "doctor", "imports", "job", "run"))
-NOT_LIVE = (*ASSETS, "chaos/fuzz", "scripts/mutants")
-NOT_SIMULATED = (*ASSETS, *CLIENTS, "chaos/live")
 
 
 class Lane(Enum):
@@ -55,155 +42,96 @@ class Lane(Enum):
     """These run at low priority, while the real nodes of the other lanes wait."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Step:
-    """A make target of the qualification."""
+    """A make target among the long checks."""
 
     lane: Lane
-    is_seeded: bool = True
+    short_form: tuple[str, ...] = ()
+    """The make variables that fit the gate into an hour."""
     adds_interfaces: bool = False
     """True if it needs its own network namespace. Chromium drops its requests whenever an interface comes or goes."""
-    short_form: str = ""
-    """The make variable that fits the step into the time limit. A nightly run leaves it out."""
-    unaffected_by: tuple[str, ...] = ()
 
     def launcher(self) -> tuple[str, ...]:
         """Return the command that goes before `make`."""
         if self.lane is Lane.SIMULATIONS:
             return "nice", "-n", "19"
-        if (
-            self.adds_interfaces
-            and subprocess.run([*OWN_NETWORK, "true"], capture_output=True, check=False).returncode == 0
-        ):
+        if self.adds_interfaces and os.geteuid() == 0:
             return OWN_NETWORK
         return ()  # Without root, a step adds no interface and reports the faults that it skips.
 
-    def has_code_of(self, commit: str) -> bool:
-        """Return whether the commit exists, and the tree differs from it in nothing that can affect this step."""
-        command = ["git", "diff", "--quiet", commit, "--", *(f":!{path}" for path in NOT_CODE + self.unaffected_by)]
-        return subprocess.run(command, capture_output=True, check=False).returncode == 0
-
 
 STEPS = {
-    "bench-random": Step(lane=Lane.ALONE, unaffected_by=ASSETS + CHAOS),
-    "chaos-hostile": Step(lane=Lane.ALONE, adds_interfaces=True, unaffected_by=NOT_LIVE),
-    "chaos-live": Step(lane=Lane.FAULTS, adds_interfaces=True, unaffected_by=NOT_LIVE),
-    "power-cut": Step(lane=Lane.FAULTS, adds_interfaces=True, unaffected_by=NOT_LIVE),
-    "soak": Step(
-        lane=Lane.FAULTS, adds_interfaces=True, short_form="SOAK_DURATION=30m", unaffected_by=ASSETS + SIMULATORS
-    ),
-    "test-upgrade": Step(lane=Lane.FAULTS, is_seeded=False, unaffected_by=ASSETS + CHAOS),
-    "test-kubernetes": Step(lane=Lane.FAULTS, is_seeded=False, unaffected_by=CHAOS),
-    "test-long-live": Step(lane=Lane.TESTS, short_form="SAMPLE=0.1"),
-    "chaos-sim": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.25", unaffected_by=(*NOT_SIMULATED, "chaos/fuzz")),
-    "fuzz": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.25", unaffected_by=NOT_SIMULATED),
-    "test-long-sim": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.02", unaffected_by=ASSETS),
-    "mutants": Step(lane=Lane.SIMULATIONS, short_form="SAMPLE=0.15", unaffected_by=NOT_SIMULATED),
+    "bench-random": Step(Lane.ALONE, ("SAMPLE=0.25",)),
+    "chaos-hostile": Step(Lane.ALONE, adds_interfaces=True),
+    "chaos-live": Step(Lane.FAULTS, adds_interfaces=True),
+    "power-cut": Step(Lane.FAULTS, adds_interfaces=True),
+    "test-upgrade": Step(Lane.FAULTS),
+    "soak": Step(Lane.TESTS, ("SOAK_DURATION=30m",), adds_interfaces=True),
+    "test-kubernetes": Step(Lane.TESTS),
+    "test-long-live": Step(Lane.TESTS, ("SAMPLE=0.1",)),
+    "chaos-sim": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),
+    "fuzz": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),
+    "test-long-sim": Step(Lane.SIMULATIONS, ("SAMPLE=0.02",)),
+    "mutants": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),
 }
-SENSITIVE_TO_LOAD = "chaos-live"
-"""The lane TESTS waits for this step, which times dozens of recoveries. It still ends before the lane FAULTS."""
 
 
-class Outcome(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """The latest run of a step. It is `incomplete` if it skipped anything, or if the code changed meanwhile."""
-
-    result: Literal["passed", "failed", "incomplete", "interrupted"]
-    commit: str
+class Outcome(msgspec.Struct, kw_only=True):
     command: str
-    first_seed: int | None = None
-    sample: Sample | None = None
-    """None if the step failed or was interrupted, because its remaining commands then print no counts."""
-    started_at: str
-    duration_s: int | None = None
+    duration_s: int
+    passed: bool
+
+
+class Record(msgspec.Struct, kw_only=True):
+    """The proof that one commit has passed the gate."""
+
+    commit: str
     machine: dict[str, str]
-    problems: list[str] = []
+    steps: list[Outcome]
 
 
-def git(*arguments: str) -> str:
-    return subprocess.check_output(["git", *arguments], text=True).rstrip()
+def clean_commit() -> str:
+    """Return the ID of the checked-out commit. Raises ClickException if the tree differs from it."""
+    if changes := subprocess.check_output(["git", "status", "--porcelain"], text=True):
+        raise click.ClickException(f"a qualification is of a commit, so commit or remove these changes:\n{changes}")
+    return subprocess.check_output(["git", "rev-parse", "HEAD"], text=True).strip()
 
 
-class Qualification:
-    """The record of the steps, and the runs that fill it. A nightly run has its own record, which starts empty."""
+def run_steps(variables: Mapping[str, Sequence[str]]) -> list[Outcome]:
+    """Run each named step with its make variables. Raises ClickException at the end if any has failed."""
+    outcomes: list[Outcome] = []
 
-    def __init__(self, *, is_nightly: bool) -> None:
-        self._is_nightly = is_nightly
-        self._path = LOGS / "nightly.json" if is_nightly else RECORD
-        self._outcomes: dict[str, Outcome] = {}
-        if not is_nightly and RECORD.exists():
-            recorded = msgspec.json.decode(RECORD.read_bytes(), type=dict[str, Outcome])
-            self._outcomes = {name: recorded[name] for name in STEPS if name in recorded}
+    async def run_lane(lane: Lane) -> None:
+        for name in variables:
+            if STEPS[name].lane is lane:
+                outcomes.append(await run_step(name, variables[name]))  # noqa: PERF401 (the lanes share the list)
 
-    def status(self, name: str) -> str:
-        """Return a step's result, "not run", or "outdated" if it passed before a change that can affect it."""
-        if (outcome := self._outcomes.get(name)) is None:
-            return "not run"
-        is_outdated = outcome.result == "passed" and not STEPS[name].has_code_of(outcome.commit)
-        return "outdated" if is_outdated else outcome.result
-
-    def report(self) -> str:
-        """Return a line per step, with its status and the sample that it ran."""
-        samples = {name: outcome.sample for name, outcome in self._outcomes.items() if outcome.sample}
-        return "\n".join(f"{name:20} {self.status(name):12} {samples.get(name, '')}".rstrip() for name in STEPS)
-
-    async def run(self, names: Sequence[str]) -> None:
-        """Run the steps that have not passed on this code. At the time limit, interrupt them and raise TimeoutError."""
-        commit = git("rev-parse", "HEAD")
-
-        ended = {name: asyncio.Event() for name in names}
-
-        async def run_in_turn(lane: Lane) -> None:
-            for name in (name for name in names if STEPS[name].lane is lane):
-                if self.status(name) != "passed":
-                    if lane is Lane.TESTS and SENSITIVE_TO_LOAD in ended:
-                        await ended[SENSITIVE_TO_LOAD].wait()
-                    await self._run_step(name, commit)
-                ended[name].set()
-
-        async with asyncio.timeout(None if self._is_nightly else TIME_LIMIT_S), asyncio.TaskGroup() as group:
-            await run_in_turn(Lane.ALONE)
+    async def run_lanes() -> None:
+        await run_lane(Lane.ALONE)
+        async with asyncio.TaskGroup() as group:
             for lane in (Lane.FAULTS, Lane.TESTS, Lane.SIMULATIONS):
-                group.create_task(run_in_turn(lane))
+                group.create_task(run_lane(lane))
 
-    async def _run_step(self, name: str, commit: str) -> None:
-        step, previous, log = STEPS[name], self._outcomes.get(name), LOGS / f"{name}.log"
-        seed = secrets.randbelow(10**9) if step.is_seeded else None
-        if previous and previous.result != "passed":
-            seed = previous.first_seed  # With a new seed, the step could miss the bug that it found.
-        command = ["make", name]
-        if seed is not None:
-            command.append(f"SEED={seed}")
-        if step.short_form and not self._is_nightly:
-            command.append(step.short_form)
-        outcome = self._outcomes[name] = Outcome(
-            result="interrupted",
-            commit=commit,
-            command=" ".join(command),
-            first_seed=seed,
-            started_at=datetime.now(UTC).isoformat(timespec="seconds"),
-            machine={field: value for field, value in describe_machine(LOGS).items() if field != "commit"},
-        )
-        self._save()
-        click.echo(f"{outcome.started_at}  {outcome.command} > {log}")
-        started_s = time.monotonic()
-        code = await run_logged([*step.launcher(), *command], log)
-        outcome.duration_s = round(time.monotonic() - started_s)
-        output = log.read_text(errors="replace")
-        outcome.sample = None if code else read_sample(output)
-        outcome.problems = SKIPPED.findall(output)
-        if not step.has_code_of(commit):
-            outcome.problems.append("the code changed while the step ran")
-        outcome.result = "failed" if code else "incomplete" if outcome.problems else "passed"
-        self._save()
-        summary = f"  {name}: {outcome.result} after {outcome.duration_s} s"
-        if outcome.sample:
-            summary += f"; ran {outcome.sample}"
-        click.echo("\n  ".join([summary, *outcome.problems]))
+    LOGS.mkdir(parents=True, exist_ok=True)
+    asyncio.run(run_lanes())
+    if failed := [outcome.command for outcome in outcomes if not outcome.passed]:
+        raise click.ClickException("\n  ".join([f"these steps failed; their logs are in {LOGS}:", *failed]))
+    return outcomes
 
-    def _save(self) -> None:
-        partial = LOGS / "partial.json"
-        partial.write_bytes(msgspec.json.format(msgspec.json.encode(self._outcomes)) + b"\n")
-        partial.replace(self._path)
+
+async def run_step(name: str, variables: Sequence[str]) -> Outcome:
+    """Run a step and report its result. A step that skips a test or a fault does not pass."""
+    command = ["make", name, *variables]
+    log = LOGS / f"{name}.log"
+    click.echo(f"{' '.join(command)} > {log}")
+    started_s = time.monotonic()
+    code = await run_logged([*STEPS[name].launcher(), *command], log)
+    duration_s = round(time.monotonic() - started_s)
+    skipped = SKIPPED.findall(log.read_text(errors="replace"))
+    passed = code == 0 and not skipped
+    click.echo("\n    ".join([f"  {name}: {'passed' if passed else 'FAILED'} after {duration_s} s", *skipped]))
+    return Outcome(command=" ".join(command), duration_s=duration_s, passed=passed)
 
 
 async def run_logged(command: Sequence[str], log: Path) -> int:
@@ -223,39 +151,42 @@ async def run_logged(command: Sequence[str], log: Path) -> int:
                 await asyncio.wait_for(process.wait(), CLEAN_UP_S)
 
 
-def run_steps(steps: Sequence[str], *, is_nightly: bool) -> Qualification:
-    """Run the steps until they end or the time limit passes. Raises ClickException if the tree is dirty or in use."""
-    if changes := git("status", "--porcelain"):
-        raise click.ClickException(f"the record names a commit, so commit or remove these changes:\n{changes}")
-    LOGS.mkdir(parents=True, exist_ok=True)
-    with (LOGS / "lock").open("w") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise click.ClickException("another qualification is running in this folder; wait for it to end") from None
-        qualification = Qualification(is_nightly=is_nightly)
-        try:
-            asyncio.run(qualification.run(steps))
-        except TimeoutError:
-            click.echo("The time limit has passed. Run the command again for the remaining steps.")
-    return qualification
+@click.group(help=__doc__)
+def main() -> None:
+    pass
 
 
-@click.command()
+@main.command()
+def qualify() -> None:
+    """Run every step in its short form, and record the commit if all of them pass."""
+    commit = clean_commit()
+    RECORD.unlink(missing_ok=True)
+    outcomes = run_steps({name: [f"SEED={GATE_SEED}", *step.short_form] for name, step in STEPS.items()})
+    if clean_commit() != commit:
+        raise click.ClickException("another commit was checked out while the steps ran")
+    record = Record(commit=commit, machine=describe_machine(LOGS), steps=outcomes)
+    RECORD.write_bytes(msgspec.json.format(msgspec.json.encode(record)) + b"\n")
+    click.echo(f"{commit} is qualified")
+
+
+@main.command()
+def check() -> None:
+    """Fail unless the checked-out commit has passed `qualify`."""
+    commit = clean_commit()
+    if not RECORD.exists() or msgspec.json.decode(RECORD.read_bytes(), type=Record).commit != commit:
+        raise click.ClickException(f"{commit} is not qualified; run `make qualify` first")
+
+
+@main.command()
 @click.argument("steps", nargs=-1, type=click.Choice(list(STEPS)))
-@click.option("--nightly", is_flag=True, help="Run the steps at full length, and leave qualification.json unchanged.")
-@click.option("--status", is_flag=True, help="Run nothing, and report what qualification.json says about this code.")
-def qualify(steps: tuple[str, ...], nightly: bool, status: bool) -> None:
-    """Run those of the STEPS (default: all) that have not passed on this code. Exits with 1 unless they all pass."""
-    steps = steps or tuple(STEPS)
-    qualification = Qualification(is_nightly=False) if status else run_steps(steps, is_nightly=nightly)
-    click.echo(qualification.report())
-    if any(qualification.status(name) != "passed" for name in steps):
-        raise SystemExit(1)
+def nightly(steps: tuple[str, ...]) -> None:
+    """Search for bugs: run the STEPS (default: all) in full, on a fresh seed."""
+    seed = secrets.randbelow(10**9)
+    run_steps({name: [f"SEED={seed}"] for name in steps or STEPS})
 
 
 if __name__ == "__main__":
     # A shell ignores SIGINT in background jobs, and the steps would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
-    qualify()
+    main()

@@ -24,7 +24,6 @@ from bench.harness.receiver import Receiver, run_receiver
 from horae.cli.support.options import POSITIVE_DURATION
 from node.launcher.cluster import LocalCluster
 from node.launcher.process import run_horae, running_processes
-from scripts.qualification.samples import sample_line
 from tests.support.paths import ROOT
 
 MIB = 1024 * 1024
@@ -255,7 +254,6 @@ def soak(duration: float, seed: int) -> None:
         print(f"{'ok' if passed else 'FAILED':6}  {description}")
     if not all(passed for _, passed in checks):
         raise click.ClickException(f"the soak failed; see {root}")
-    print(sample_line(int(duration / 60), FULL_MINUTES, "minutes"))
 
 
 if __name__ == "__main__":
