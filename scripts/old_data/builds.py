@@ -80,4 +80,15 @@ BUILDS = (
         stop_order=("n1", "n2", "n3"),
         ending="stopped",
     ),
+    Build(
+        folder="version-7",
+        commit="5299394a82430d18e245d5c9cda9eae345db94ac",
+        release="0.7.0",
+        version=7,
+        stop_order=("n2", "n3", "n1"),
+        ending="killed during a write",
+    ),
 )
+PREVIOUS_BUILD = BUILDS[-1]
+[VERSION_6] = [build for build in BUILDS if build.version == 6]
+"""The last build whose upgrade is not rolling."""

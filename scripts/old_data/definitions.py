@@ -32,6 +32,15 @@ def idle_jobs(version: int, address: str) -> dict[str, Json]:
     if version >= 5:
         jobs["epoch-interval"] = {"schedule": "@every 3660d", "interval_mode": "epoch"}
         jobs["moved-here"] = {"schedule": None, "run_at": "2020-01-01T09:00:00", "finished": True}
+    if version >= 7:
+        jobs["hashed"] = {"schedule": "H H 29 2 *", "jitter_s": 600}
+        jobs["moved-ticks"] = {
+            "move_ticks": "previous",
+            "work_week": ["mon", "tue", "wed", "thu"],
+            "exclude_calendars": ["holidays"],
+        }
+        manifest = {"name": "jobs/billing.yaml", "keys": ["imported-and-applied"]}
+        jobs["imported-and-applied"] = {"source": source | {"keys": ["line-2"], "file": manifest}}
     return jobs
 
 
@@ -48,6 +57,7 @@ def _every_policy(version: int, address: str) -> Json:
         },
         since_4={"to": [f"gotify://{address}/AppToken0123456"]},
         since_5={"overdue_s": 7200},
+        since_7={"include_output": True},
     )
     return known_fields(
         version,
@@ -91,6 +101,7 @@ def _every_policy(version: int, address: str) -> Json:
             "group": "database",
             "runs_used": 2,
         },
+        since_7={"outage_retries": 5, "previous_success_due_at": "2024-02-29T08:00:00Z"},
     )
 
 
@@ -129,7 +140,12 @@ def _targets(version: int, address: str) -> dict[str, Json]:
     }
     mounts = {"user": "1000:1000", "workdir": "/srv", "mounts": ["data:/data:ro"], "registry_auth": f"ci:{SECRET}"}
     targets = {
-        "target-http": known_fields(version, http, since_5={"no_retry_codes": "410,422"}),
+        "target-http": known_fields(
+            version,
+            http,
+            since_5={"no_retry_codes": "410,422"},
+            since_7={"success_text": "done", "headers": {"Authorization": "Bearer a-literal-credential"}},
+        ),
         "target-container": known_fields(version, container, since_4=mounts, since_5={"no_retry_codes": "2"}),
         "target-command": known_fields(
             version, command, since_4={"stdin": "input", "allow_daemons": True}, since_5={"no_retry_codes": "64-78"}

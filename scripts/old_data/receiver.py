@@ -36,6 +36,8 @@ class Receiver:
         match request.path:
             case "/fail":
                 return web.Response(status=500, text="the ledger is locked")
+            case "/busy":
+                return web.Response(status=429)
             case "/hang":
                 await asyncio.Event().wait()
             case "/async":

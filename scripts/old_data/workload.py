@@ -188,6 +188,11 @@ class Workload:
         if self._version >= 5:
             await client.create("live-frozen", group="frozen", target=self._http("/ok"))
             await client.run("live-frozen")
+        if self._version >= 7:
+            # A refusal slows its team's other calls to the receiver, and this team has few.
+            backoff = {"backoff_base_s": BACKOFF_S, "backoff_jitter": 0}
+            await client.create("live-refused", team="search", target=self._http("/busy"), **backoff)
+            await client.wait_for(f"/v1/runs/{await client.run('live-refused')}", state="queued", attempt=2)
 
     async def _asynchronous(self) -> None:
         """Start runs that their target completes later, and queue others behind them."""
@@ -235,6 +240,16 @@ class Workload:
         running = await self._take_task()
         await client.post(POLL, **TASK_WORKER, heartbeats=[running | {"progress": "1 of 2"}])
         await client.run("live-task", args={"customer": 3})
+        if self._version >= 7:
+            await self._paused_task()
+
+    async def _paused_task(self) -> None:
+        client = self._client
+        await client.put("/v1/applications/mail", team="billing", release="v1", tasks=[{"name": "send"}])
+        await client.create(
+            "task-in-a-queue", target={"type": "task", "application": "mail", "task": "send", "queue": "bulk"}
+        )
+        await client.post("/v1/applications/mail/tasks/send:pause", team="billing", reason="the server is down")
 
     async def _take_task(self) -> Json:
         self._polls += 1

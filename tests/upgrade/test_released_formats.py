@@ -131,7 +131,8 @@ def test_unfinished_runs_end_under_their_ids(reopened: Reopened) -> None:
 
 def test_waiting_retrying_and_interrupted_runs_are_sent_once_with_a_higher_token(reopened: Reopened) -> None:
     data = reopened.data
-    runs = data.unfinished_runs("live-waiting", "live-backfilling", "live-frozen", "live-retrying", "live-call")
+    runs = data.unfinished_runs("live-waiting", "live-backfilling", "live-frozen", "live-call")
+    runs += data.unfinished_runs("live-retrying", "live-refused")
     runs += [run for run in data.unfinished_runs("live-queue_all", "live-group-waiter") if run["state"] == "queued"]
     assert {run["state"] for run in runs} == {"queued", "retrying", "running"}
     for run in runs:
