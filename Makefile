@@ -13,7 +13,8 @@ UV := $(VENV)/bin/uv --quiet --system-certs pip
 PYTEST := $(VENV)/bin/python -m pytest
 LIVE_TESTS := $(addprefix tests/,browser cluster horae node/alerts packaging raftlog/ipc \
 	$(addprefix raftlog/cluster/,test_disk_full.py test_failover.py test_performance.py test_snapshot_transfer.py))
-UPGRADE_TESTS := tests/cluster/docs $(addprefix tests/cluster/operations/,test_rollback.py test_upgrade_by_conversion.py)
+UPGRADE_TESTS := tests/cluster/docs tests/browser/test_tutorial.py \
+	$(addprefix tests/cluster/operations/,test_rollback.py test_upgrade_by_conversion.py)
 PACKAGES := horae node raftlog statemachine httpapi executor chaos bench sdk/horae_sdk
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
 FAST := (smoke or not (slow or cluster))
@@ -80,7 +81,7 @@ test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos
 	$(PYTEST_LONG) -n auto $(addprefix --ignore=,$(LIVE_TESTS))
 	$(PYTEST) -n auto -m 'hypothesis and not long' --hypothesis-profile=ci -o faulthandler_timeout=0
 
-test-upgrade: $(DEV)  ## Convert old data with crashes, roll to the next build and back, and run the docs of the previous release (needs the Git history)
+test-upgrade: test-tools  ## Convert old data with crashes, roll to the next build and back, and run the docs of the previous release (needs the Git history)
 	$(PYTEST_LONG) $(UPGRADE_TESTS)
 
 test-kubernetes: $(DEV)  ## Test against a real single-node Kubernetes and Docker Compose (needs root and micromamba)

@@ -4,7 +4,7 @@
 name: horae
 
 x-horae: &horae
-  image: horae:0.7.0
+  image: horae:0.8.0
   pull_policy: never
   security_opt: [no-new-privileges]
 

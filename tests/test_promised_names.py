@@ -17,7 +17,7 @@ from tests.support.manual import PROMISED, PROMISED_BUILD, USER_PAGES
 from tests.support.public_names import KINDS, Name
 
 KNOWN_NAMES = {
-    "cli": ("cluster init-node",),
+    "cli": ("cluster invite",),
     "api": ("POST /v1/jobs", "request", "target", "url"),
     "manifest": ("notify", "overdue_s"),
     "sdk": ("horae_sdk.tasks", "Tasks", "lifespan", "grace_s"),

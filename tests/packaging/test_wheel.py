@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster.previous_release import check_out_previous_release
+from scripts.old_data.builds import PREVIOUS_BUILD
+from tests.support.manual import checked_out
 from tests.support.packages import UV
 from tests.support.paths import ROOT
 
@@ -91,7 +92,7 @@ def test_wheels_do_not_affect_each_other(wheel: Path, sdk_wheel: Path, tmp_path:
 @pytest.mark.long
 @pytest.mark.parametrize("order", [1, -1], ids=["server first", "SDK first"])
 def test_upgrade_from_the_previous_wheels(wheel: Path, sdk_wheel: Path, tmp_path: Path, order: int) -> None:
-    check_out_previous_release(old := tmp_path / "old")
+    checked_out(PREVIOUS_BUILD, old := tmp_path / "old")
     for source in (old, old / "sdk"):
         subprocess.run([*UV, "build", "--wheel", "--out-dir", old, source], check=True)
     environment = Environment(tmp_path / "venv")

@@ -8,13 +8,13 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
-from scripts.old_data.builds import BUILDS
+from scripts.old_data.builds import BUILDS, Build
 from tests.support.paths import ROOT
 
 BLOCKS = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 """A fenced Markdown code block, as (language, text)."""
 USER_PAGES = ("README.md", "docs/**/*.md", "deploy/README.md", "examples/README.md", "sdk/README.md")
-[PROMISED_BUILD] = [build for build in BUILDS if build.release == "0.6.0"]
+[PROMISED_BUILD] = [build for build in BUILDS if build.release == "0.7.0"]
 """A program that follows this release's documentation works with every later one, given the changelog's steps."""
 
 
@@ -67,6 +67,12 @@ class Manual:
     def _git(self, *arguments: str) -> bytes:
         self.require_history()
         return subprocess.check_output(["git", "-C", ROOT, *arguments])
+
+
+def checked_out(build: Build, folder: Path) -> dict[str, str]:
+    """Return `build.check_out(folder)`, or skip the test in a clone that lacks the release."""
+    Manual(build.release, build.commit).require_history()
+    return build.check_out(folder)
 
 
 CURRENT = Manual("current")

@@ -121,9 +121,8 @@ def test_declared_tasks_are_scheduled_moved_and_cancelled(nodes: Nodes, folder: 
     (folder / "app.py").write_text("from datetime import date\n" + PROMISED.block(PAGE, "@tasks.cron"))
     calls = [line.partition("  #")[0] for line in PROMISED.block(PAGE, "remind.reschedule").splitlines()]
     checks = f"""
-        scheduled, moved, found, cancelled, status = {", ".join(calls)}
-        assert (scheduled, moved, cancelled) == (True, True, True)
-        assert (found.at, found.arguments) == (order.delivery_time, dict(email=order.email, due=order.due))
+        key, scheduled, moved, cancelled, status = {", ".join(calls)}
+        assert (remind.cancel(key), scheduled, moved, cancelled) == (True, True, True, True)
         assert (status, remind.get(order.id)) == (None, None)
         remind.using(priority=9).schedule(order.id, "0s", email=order.email, due=order.due)
     """

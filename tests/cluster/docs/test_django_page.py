@@ -12,7 +12,6 @@ import httpx
 import pytest
 
 from tests.support.applications import Nodes, copy_example, eventually, running_nodes
-from tests.support.changelog import require_step
 from tests.support.manual import CURRENT, PROMISED, Manual
 from tests.support.marks import long_cases
 from tests.support.ports import free_port
@@ -65,9 +64,6 @@ def project(tmp_path: Path, manual: Manual) -> Iterator[Project]:
     with running_nodes(tmp_path / "nodes", size=1) as nodes:
         project = Project(copy_example("django", tmp_path, manual), nodes)
         project.manage("migrate", "--run-syncdb", PYTHONPATH=str(its_sdk))
-        if manual is PROMISED:
-            require_step("manage.py migrate")
-            assert "Applying horae." in project.manage("migrate")
         yield project
 
 
@@ -123,7 +119,6 @@ def test_writes_follow_their_transaction(project: Project) -> None:
 
 @pytest.mark.long
 def test_commit_raises_without_a_cluster_once_the_outbox_is_off(project: Project) -> None:
-    require_step('"outbox": False')
     project.append("settings.py", 'HORAE |= {"outbox": False, "deadline_s": 1}\n')
     [node] = project.nodes.cluster.urls
     project.nodes.kill(node)
@@ -162,23 +157,3 @@ def test_worker_of_one_django_task_runs_it_from_any_queue(project: Project) -> N
             print(result.status, result.return_value, result.task.priority)
     """)
     assert printed.splitlines() == ["SUCCESSFUL 2 0", "SUCCESSFUL 4 100"]
-
-
-@pytest.mark.long
-def test_queue_name_with_other_characters_must_be_renamed(project: Project, tmp_path: Path) -> None:
-    """The promised release ignored `queue_name`, so it accepted any."""
-    project.append("settings.py", PROMISED.block(PAGE, "TASKS ="))
-    project.append("settings.py", 'TASKS["default"]["QUEUES"] = ["default", "images:high", "images-high"]\n')
-    project.append("tasks.py", DJANGO_TASK)
-    enqueue = """
-        from shop.tasks import resize
-
-        try:
-            print(resize.using(queue_name="{}").enqueue(1).status)
-        except ValueError:
-            print("refused")
-    """
-    assert project.run(enqueue.format("images:high"), PYTHONPATH=str(tmp_path / "sdk")) == "READY\n"
-    assert project.run(enqueue.format("images:high")) == "refused\n"
-    assert project.run(enqueue.format("images-high")) == "READY\n"
-    require_step("queue_name")

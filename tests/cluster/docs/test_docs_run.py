@@ -135,17 +135,8 @@ async def test_quick_start_runs_its_jobs(tmp_path: Path, sink: Sink, manual: Man
 
 
 @pytest.mark.long
-async def test_documented_commands_run(tmp_path: Path, sink: Sink) -> None:
-    await run_pages(CURRENT, tmp_path, sink)
-
-
-@pytest.mark.long
-async def test_commands_of_the_promised_release_run(tmp_path: Path, sink: Sink) -> None:
-    """This is not a case of the test above, because qualification runs only a sample of a test's cases."""
-    await run_pages(PROMISED, tmp_path, sink)
-
-
-async def run_pages(manual: Manual, tmp_path: Path, sink: Sink) -> None:
+@pytest.mark.parametrize("manual", [CURRENT, PROMISED], ids=str)
+async def test_documented_commands_run(manual: Manual, tmp_path: Path, sink: Sink) -> None:
     """Run all pages on one node, so each must work on a cluster that already has jobs."""
     pages = [page for page in pages_with_commands(manual) if page not in (*ELSEWHERE, CALLBACK_PAGE)]
 

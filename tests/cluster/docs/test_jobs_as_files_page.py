@@ -8,7 +8,6 @@ import pytest
 
 from bench.harness.api import Api, Json
 from node.launcher.cluster import LocalCluster
-from tests.support.changelog import require_step
 from tests.support.cluster.docs_shell import run
 from tests.support.cluster.sink import Sink
 from tests.support.manual import PROMISED
@@ -104,7 +103,7 @@ async def test_edits_rename_reset_and_prune(repository: Repository) -> None:
 
 
 @pytest.mark.long
-async def test_files_pause_and_resume_with_the_changelogs_steps(repository: Repository) -> None:
+async def test_pause_by_hand_outlasts_an_apply(repository: Repository) -> None:
     async def state() -> str:
         return str((await repository.jobs())["beat"]["state"])
 
@@ -115,21 +114,19 @@ async def test_files_pause_and_resume_with_the_changelogs_steps(repository: Repo
 
     await repository.run(f"horae job pause beat --team billing; horae group pause ledger --team billing; {APPLY}")
     assert await state() == "paused"
-    require_step("horae job resume", "state")
     await repository.run("horae job resume beat --team billing")
     assert await repository.exit_code(DRIFT) == 0
 
     repository.edit("shared.yaml", "max_concurrent: 1", "max_concurrent: 1, paused: false")
     await repository.run(APPLY)
     assert await repository.exit_code(DRIFT) == 4
-    require_step("horae group resume", "paused: false")
     await repository.run("horae group resume ledger --team billing")
     assert await repository.exit_code(DRIFT) == 0
 
 
 @pytest.mark.long
 async def test_export_moves_jobs_to_another_cluster(repository: Repository, tmp_path: Path) -> None:
-    await repository.run(APPLY + "\n" + PROMISED.block(PAGE, "job export"))
+    await repository.run(APPLY + "\n" + PROMISED.block(PAGE, "job export --team"))
     async with LocalCluster(tmp_path / "other", size=1) as cluster, Api(cluster.urls) as api:
         [url] = cluster.urls.values()
         other = Repository(tmp_path, url, api)

@@ -14,16 +14,8 @@ TIMEOUT_S = 240.0
 
 
 @pytest.mark.long
-def test_policies_script_passes(tmp_path: Path) -> None:
-    run_script(CURRENT, tmp_path)
-
-
-@pytest.mark.long
-def test_policies_script_of_the_promised_release_passes(tmp_path: Path) -> None:
-    run_script(PROMISED, tmp_path)
-
-
-def run_script(manual: Manual, tmp_path: Path) -> None:
+@pytest.mark.parametrize("manual", [CURRENT, PROMISED], ids=str)
+def test_policies_script_passes(manual: Manual, tmp_path: Path) -> None:
     script = manual.read("docs/concepts/policies.sh")
     ports = PortBlock(1)
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"

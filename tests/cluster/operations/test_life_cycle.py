@@ -12,10 +12,10 @@ from datetime import UTC, datetime
 import pytest
 from cryptography import x509
 
+from scripts.old_data.builds import VERSION_6
 from tests.support import manual
 from tests.support.cluster.conditions import http_target
 from tests.support.cluster.machines import FIRST, NETWORK, THREE, Site, block, eventually, site
-from tests.support.cluster.previous_release import check_out_previous_release
 from tests.support.cluster.sink import Sink
 from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, keys_in, s3_server
 from tests.support.paths import ROOT
@@ -153,8 +153,8 @@ async def test_cluster_runs_through_two_certificate_lifetimes_with_a_node_off_fo
     await eventually("every tick is delivered", has_every_tick)
 
 
-async def test_cluster_from_the_previous_release_changes_over_with_the_changelogs_step(site: Site) -> None:
-    old = shlex.join(map("=".join, check_out_previous_release(site.root / "previous").items()))
+async def test_cluster_without_a_ca_key_changes_over_with_the_changelogs_step(site: Site) -> None:
+    old = shlex.join(map("=".join, manual.checked_out(VERSION_6, site.root / "previous").items()))
     await site.run(f"env {old} python -m horae cluster init n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3 --san horae.test")
     await site.run("for n in 1 2 3; do cp -r horae-cluster/n$n 0.$n; done")
     site.serve(*THREE, flags=("--bootstrap",))
