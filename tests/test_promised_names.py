@@ -21,7 +21,7 @@ KNOWN_NAMES = {
     "api": ("POST /v1/jobs", "request", "target", "url"),
     "manifest": ("notify", "overdue_s"),
     "sdk": ("horae_sdk.tasks", "Tasks", "lifespan", "grace_s"),
-    "worker": ("python -m horae_sdk migrate",),
+    "worker": ("python -m horae_sdk worker", "--concurrency"),
 }
 """Names that the old list must have: it comes from the old build, and includes nested names."""
 

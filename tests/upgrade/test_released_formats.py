@@ -5,6 +5,7 @@ Each is opened once, by real nodes, and the tests read the record of what happen
 
 import asyncio
 import base64
+import copy
 import hmac
 import json
 
@@ -74,7 +75,16 @@ def test_dead_runs_are_listed(reopened: Reopened) -> None:
 
 
 def test_settings_are_the_same(reopened: Reopened) -> None:
-    assert changes(reopened, r"/v1/(tokens|groups|calendars|secrets|labels|applications)(\?.*)?") == []
+    assert changes(reopened, r"/v1/(tokens|groups|calendars|secrets|labels)(\?.*)?") == []
+
+
+def test_applications_are_the_same(reopened: Reopened) -> None:
+    path = "/v1/applications?team=billing"
+    old = copy.deepcopy(reopened.data.answers.get(path, []))
+    for application in old:
+        for task in application["tasks"]:
+            task.pop("health", None)  # A call that waited through the downtime makes its task late.
+    assert list(differences(old, reopened.answers.get(path, []), path)) == []
 
 
 def test_teams_are_the_same(reopened: Reopened) -> None:
