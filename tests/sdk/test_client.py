@@ -72,6 +72,7 @@ async def test_runs_are_filtered(backend: Backend, api: TestClient) -> None:
         assert await client.run_log(runs[1], attempt=1) == b"done\n"
 
 
+@pytest.mark.slow
 async def test_iterators_follow_all_pages(client: AsyncClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("horae_sdk._async.client.PAGE_ITEMS_MAX", 2)
     for name in "abcde":
@@ -99,6 +100,7 @@ async def test_run_uses_the_callers_idempotency_key(backend: Backend) -> None:
         assert (await client.run_job(job_id, idempotency_key="r"))["run_id"] == run["run_id"]
 
 
+@pytest.mark.slow
 async def test_client_fails_over_from_a_dead_address_and_stays(backend: Backend, closed_address: str) -> None:
     async with node_server(backend) as address, AsyncClient(f"{closed_address},{address}", retry_s=0) as client:
         await client.create_job(JOB)
@@ -192,6 +194,7 @@ async def test_write_whose_retry_cannot_connect_is_indefinite() -> None:
     assert not failure.value.definite
 
 
+@pytest.mark.slow
 async def test_earlier_try_is_replayed_or_makes_a_version_conflict_indefinite(backend: Backend) -> None:
     job_id = await backend.create_job()
     lost: set[str] = set()

@@ -133,6 +133,7 @@ async def test_write_to_a_dead_node_is_definite_only_in_a_tunnel(client_of: Any,
     assert error.definite == node.url.startswith("https")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("credentials", ["", f"other:{PASSWORD}@"])
 async def test_rejected_credentials_are_not_retried(proxy: Tinyproxy, node: Node, credentials: str) -> None:
     os.environ["ALL_PROXY"] = credentials + proxy.url.partition("@")[2]
@@ -158,6 +159,7 @@ async def test_rejected_certificates_do_not_exhaust_the_pool(proxy: Tinyproxy, n
                 await client.cluster()
 
 
+@pytest.mark.slow
 async def test_the_clusters_ca_does_not_vouch_for_the_proxy(client_of: Any, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     async with scripted(OK, tls=server_context(*authority.issue("proxy"))) as untrusted:

@@ -35,6 +35,7 @@ async def test_job_is_addressed_by_any_name(client: AsyncClient, name: str) -> N
         await client.delete_job(name)
 
 
+@pytest.mark.slow
 async def test_name_is_never_taken_for_an_id(client: AsyncClient) -> None:
     job = await client.put_job(JOB | {"team": "billing", "idempotency_key": "own"})
     for name, team in ((job["job_id"], None), (job["job_id"], "billing"), (job["name"], None)):
@@ -141,6 +142,7 @@ def test_type_checker_finds_misspelled_fields(tmp_path: Path) -> None:
     assert '"shedule"' in report
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [{}, {"name": None}, {"name": ""}, {"name": 42}])
 async def test_put_needs_a_name(client: AsyncClient, name: Any) -> None:
     with pytest.raises(BadArgument, match="name: "):

@@ -117,6 +117,7 @@ async def test_a_restored_cluster_is_streamed_from_its_first_entry(member: Membe
     assert numbers(member.file.read_bytes()) == [1, 2, 1, 2, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rotation", ["rename", "delete", "truncate"])
 async def test_rotation_needs_no_signal(member: Member, rotation: str) -> None:
     await member.record(NOTE)

@@ -90,6 +90,7 @@ async def test_notification_receiver(address: str) -> None:
     await sender.close()
 
 
+@pytest.mark.slow
 @faults("denies", "is empty")
 async def test_api_of_a_member(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("httpapi.framework.forwarding.PEER_TIMEOUT_S", LIMIT_S)

@@ -98,6 +98,7 @@ def test_certificate_is_private_and_valid_for_the_nodes_hosts_only(node: Node) -
     assert node.settings.own_certificate.stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.slow
 def test_certificate_is_renewed_after_half_its_lifetime_without_a_warning(node: Node) -> None:
     node.start(tls_days=20)
     seen = set()
@@ -125,6 +126,7 @@ def test_certificate_from_a_clock_that_was_ahead_is_replaced(node: Node) -> None
     node.handshake("node1.test")
 
 
+@pytest.mark.slow
 def test_certificate_follows_the_address_the_ca_and_damage(node: Node) -> None:
     node.start()
     node.start(peers={"n1": "moved.test:7101"})

@@ -16,6 +16,7 @@ from tests.support.httpapi.backend import JOB
 from tests.support.httpapi.problems import JSON, problem_of
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", [b"", b"{", b"nope", b'{"name": "\xff"}', b"[" * 200_000, b'"\\ud800"', b"NaN"])
 async def test_invalid_json_is_malformed(empty_api: ClientSession, text: bytes) -> None:
     await problem_of(await empty_api.post("/v1/jobs", data=text, headers=JSON), 400)

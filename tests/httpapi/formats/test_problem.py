@@ -121,6 +121,7 @@ async def test_all_invalid_fields_are_reported_at_once(api: TestClient) -> None:
     assert [error["path"] for error in body["errors"]] == ["nmae", "name", "target", "max_retries"]
 
 
+@pytest.mark.slow
 async def test_field_errors_are_limited_in_number_and_length(api: TestClient) -> None:
     body = await problem_of(await api.post("/v1/jobs", json={f"{n}" + "x" * 500: n for n in range(1000)}), 422)
     assert len(body["errors"]) == 32
@@ -219,6 +220,7 @@ async def test_internal_error_is_logged_but_not_exposed(
     assert "secret detail" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "status", "outcome"),
     [(Unavailable(), 503, "definite"), (OutcomeUnknown(), 503, "indefinite"), (Overloaded(), 429, "definite")],

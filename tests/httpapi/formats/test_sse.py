@@ -55,6 +55,7 @@ def test_output_survives_a_round_trip(output: bytes, places: list[int]) -> None:
         assert event.id == f"1:{piece.offset + len(piece.data)}"
 
 
+@pytest.mark.slow
 @given(places=st.lists(st.integers(0, len(TEXT))))
 def test_utf8_split_at_any_offset_stays_text(places: list[int]) -> None:
     assert "".join(event.data["text"] for event in events_of(cut_into(TEXT, places))) == TEXT.decode()

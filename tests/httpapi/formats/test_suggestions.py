@@ -12,6 +12,7 @@ from tests.support.httpapi.problems import assert_field_error, problem_of
 CONTAINER = {"type": "container", "image": "x"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "path", "values"),
     [

@@ -20,6 +20,7 @@ YEAR_1_MS = -62_135_596_800_000
 YEAR_10000_MS = 253_402_300_800_000
 
 
+@pytest.mark.slow
 @given(st.integers(YEAR_1_MS, YEAR_10000_MS - 1))
 def test_timestamp_survives_a_round_trip(unix_ms: int) -> None:
     text = rfc3339(unix_ms)
@@ -38,6 +39,7 @@ def test_any_utc_offset_parses_to_the_same_time(unix_ms: int, offset_minutes: in
     assert parse_instant_ms(text.replace("+", " ")) == parse_instant_ms(text)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=40))
 def test_arbitrary_text_raises_only_value_error_with_our_message(text: str) -> None:
     try:

@@ -129,6 +129,7 @@ async def test_pages_and_large_messages(rpc: Api) -> None:
     assert (first.items[1].definition.args_json, last.HasField("next_cursor")) == (args, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "fields", "paths"),
     [
@@ -214,6 +215,7 @@ async def test_every_method_needs_a_token_and_hides_other_teams(backend: Backend
         assert (await rpc("GetJob", viewer, job_id=job_id)).version == 1
 
 
+@pytest.mark.slow
 async def test_new_limits_keep_a_group_paused(rpc: Api) -> None:
     await rpc("ReplaceGroup", group="mail", max_concurrent=1)
     await rpc("PauseGroup", group="mail")
@@ -223,6 +225,7 @@ async def test_new_limits_keep_a_group_paused(rpc: Api) -> None:
     assert not (await rpc("ListGroups")).items
 
 
+@pytest.mark.slow
 async def test_job_by_name(backend: Backend) -> None:
     token, name = await backend.create_token("editor", "shop"), "remind/42:pause"
     job = {field: value for field, value in JOB.items() if field != "name"}

@@ -21,6 +21,7 @@ RELEASE: Any = {"release": "1", "tasks": [{"name": "mail.send"}], "schedules": [
 REPORT = {"run_id": "r", "fence_token": 1, "outcome": "succeeded"}
 
 
+@pytest.mark.slow
 async def test_a_run_keeps_its_output_and_result(api: TestClient, client: AsyncClient, backend: Backend) -> None:
     job = await create_job(api, name="shop.mail:send.a/b", target=TARGET, schedule=None, run_in=0, args=[1])
     run_id = backend.fire(job["job_id"])

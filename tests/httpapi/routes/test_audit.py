@@ -55,6 +55,7 @@ async def test_unknown_verb_is_rejected_with_a_suggestion(api: TestClient) -> No
     assert_field_error(await response.json(), "verb", '"delete_job"')
 
 
+@pytest.mark.slow
 async def test_every_audited_command_is_a_valid_verb_filter(api: TestClient) -> None:
     assert {"put_job", "pause_job", "backup"} < set(AUDIT_VERBS)
     for verb in AUDIT_VERBS:

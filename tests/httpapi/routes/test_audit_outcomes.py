@@ -160,6 +160,7 @@ async def test_put_that_loses_the_name_is_recorded_as_its_update(
     assert await logged(api) == [("update_job", "ok")]
 
 
+@pytest.mark.slow
 async def test_actions_are_named_and_keep_their_verbs(api: TestClient) -> None:
     job_id = await created(api)
     await api.patch(f"/v1/jobs/{job_id}", json={"max_retries": 1})
@@ -205,6 +206,7 @@ async def test_action_outside_the_log_records_how_it_ended(
     ]
 
 
+@pytest.mark.slow
 async def test_token_cannot_pass_for_another_caller(backend: Backend) -> None:
     async with serve(backend, access=Access(requires_tokens=True)) as api:
         admin = {"Authorization": f"Bearer {await backend.create_token(name='admin')}"}

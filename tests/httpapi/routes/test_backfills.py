@@ -34,6 +34,7 @@ async def test_dry_run_reports_the_ticks_and_changes_nothing(api: TestClient) ->
     assert (await (await api.get(f"/v1/jobs/{job_id}/backfills")).json())["items"] == []
 
 
+@pytest.mark.slow
 async def test_backfill_is_started_listed_and_cancelled(api: TestClient) -> None:
     job_id = (await create_job(api))["job_id"]
     first = await start(api, job_id, key="k", args={"a": 1})
@@ -65,6 +66,7 @@ async def test_backfill_is_started_listed_and_cancelled(api: TestClient) -> None
     assert (await api.post(path, json={"reason": "x" * 501})).status == 422
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "path"),
     [

@@ -51,6 +51,7 @@ async def test_calendar_cannot_be_deleted_while_a_job_uses_it(api: TestClient) -
             assert (await api.request(method, f"/v1/calendars/{name}")).status == 404
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "path"),
     [

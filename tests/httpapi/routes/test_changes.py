@@ -29,6 +29,7 @@ def states(backend: Backend) -> dict[str, bool]:
     return {job.name: job.paused_ms is not None for job in backend.jobs()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/v1/changes", "/v1/changes:validate"])
 async def test_each_change_sees_the_earlier_ones_and_fails_alone(api: TestClient, backend: Backend, path: str) -> None:
     changes = [

@@ -54,12 +54,14 @@ async def test_changes_honour_if_match(api: TestClient) -> None:
     assert [(await api.delete(PATH, headers={"If-Match": f'"{version}"'})).status for version in (2, 1)] == [412, 204]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["missing", "a%00b", "%C3%A9" * 60])
 async def test_an_unknown_group_is_not_found(api: TestClient, name: str) -> None:
     for method, suffix in (("POST", ":pause"), ("POST", ":resume"), ("GET", ""), ("DELETE", "")):
         assert (await api.request(method, f"/v1/groups/{name}{suffix}")).status == 404
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "body", "path"),
     [

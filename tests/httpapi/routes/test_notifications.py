@@ -52,6 +52,7 @@ async def test_unusable_destination_is_rejected(api: TestClient, destination: st
         assert remedy in error["message"] and "hunter" not in await response.text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "status"),
     [({}, 409), ({"job_id": "0" * 26}, 404), ({"job_id": "x", "team": "t"}, 422), ({"to": ["dbus://x"]}, 422)],
@@ -60,6 +61,7 @@ async def test_invalid_test_request_is_rejected(api: TestClient, body: Any, stat
     assert (await api.post("/v1/notifications:test", json=body)).status == status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("to", [URLS[0], {URLS[0]: 1}, [[URLS[0]]], [URLS[0] + "x" * 3000]])
 async def test_errors_about_the_type_or_size_do_not_repeat_the_url(api: TestClient, to: Any) -> None:
     response = await api.post("/v1/jobs", json=JOB | {"notify": {"to": to}})

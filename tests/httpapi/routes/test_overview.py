@@ -13,6 +13,7 @@ from tests.support.httpapi.fixtures import serve
 from tests.support.httpapi.overview import add_activity
 
 
+@pytest.mark.slow
 async def test_the_overview_covers_all_teams_or_one(client: AsyncClient, backend: Backend) -> None:
     await add_activity(backend)
     found = await client.overview()
@@ -53,6 +54,7 @@ async def test_running_runs_are_counted_up_to_a_limit(
     assert (found["running"], found["has_more_running"]) == (2, True)
 
 
+@pytest.mark.slow
 async def test_a_local_read_needs_no_quorum(api: TestClient, backend: Backend) -> None:
     await add_activity(backend)
     assert (await api.get("/v1/overview")).status == 200

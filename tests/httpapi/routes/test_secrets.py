@@ -33,6 +33,7 @@ async def test_secret_is_set_read_and_deleted_without_exposing_its_value(api: Te
     assert not [text for text in [await response.text() for response in (*responses, *gone)] if "hunter2" in text]
 
 
+@pytest.mark.slow
 async def test_secrets_are_scoped_to_their_team(api: TestClient) -> None:
     assert (await put(api, team="red")).status == 200
     assert (await api.get("/v1/secrets/key")).status == 404
@@ -48,6 +49,7 @@ async def test_secret_changes_honour_if_match(api: TestClient) -> None:
     assert (await api.delete("/v1/secrets/key", headers={"If-Match": '"2"'})).status == 204
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "body", "path"),
     [

@@ -57,6 +57,7 @@ async def test_server_paths_match_the_script_routes() -> None:
     assert [pattern.pattern for pattern in known if not any(pattern.match(path) for path in examples)] == []
 
 
+@pytest.mark.slow
 async def test_every_script_import_exists_and_every_script_is_imported(api: TestClient) -> None:
     scripts, imported = {path for path in OWN_FILES if path.suffix == ".js"}, set(FOLDER.rglob("main.js"))
     for script in scripts:
@@ -86,6 +87,7 @@ async def test_assets_are_compressed_if_accepted(api: TestClient, accepted: str,
     assert await response.read() == (FOLDER / name).read_bytes()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "path", ["/ui/nothing", "/ui/assets/nothing.js", "/ui/assets/index.html", "/ui/assets/..%2fapp.py"]
 )
@@ -99,6 +101,7 @@ async def test_a_browser_gets_the_dashboard_for_an_unknown_page(api: TestClient)
     assert (response.status, response.content_type) == (404, "text/html")
 
 
+@pytest.mark.slow
 def test_scripts_use_no_html_injection_and_no_other_origin() -> None:
     for file in OWN_FILES:
         text = file.read_text()

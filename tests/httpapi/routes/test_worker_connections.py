@@ -46,6 +46,7 @@ async def connector(member: Member) -> AsyncIterator[WorkerConnector]:
     await opened.close()
 
 
+@pytest.mark.slow
 async def test_a_large_log_arrives(member: Member, url: str, connector: WorkerConnector) -> None:
     await member.start_worker(connect=lambda _: connector.connect(url))
     member.target.output = b"x" * 1_000_000
@@ -54,6 +55,7 @@ async def test_a_large_log_arrives(member: Member, url: str, connector: WorkerCo
     assert (await member.api.logs.read(run.run_id)).output == member.target.output + b" end"
 
 
+@pytest.mark.slow
 async def test_an_oversized_frame_closes_the_connection(url: str, connector: WorkerConnector) -> None:
     async def greet(padding: int) -> bytes:
         channel = await connector.connect(url)
@@ -65,6 +67,7 @@ async def test_an_oversized_frame_closes_the_connection(url: str, connector: Wor
         await greet(WORKER_FRAME_BYTES_MAX)
 
 
+@pytest.mark.slow
 async def test_few_frames_are_parsed_ahead_of_the_handler(connector: WorkerConnector) -> None:
     parsed_ahead: list[int] = []
 
@@ -110,6 +113,7 @@ async def test_channel_is_backlogged_only_while_a_frame_waits_for_a_time_slice(c
         worker.close()
 
 
+@pytest.mark.slow
 async def test_only_a_worker_token_connects_even_if_the_api_is_open(member: Member, url: str) -> None:
     admin = await member.api.tokens.create(TokenRequest(name="admin", role="admin"))
     for token, error in (("", JoinRejected), (member.token + "x", JoinRejected), (admin.text, ChannelClosed)):

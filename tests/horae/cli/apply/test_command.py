@@ -146,6 +146,7 @@ def test_exported_jobs_apply_unchanged(horae: Horae) -> None:
     assert missing == ["run_in", "idempotency_key"]
 
 
+@pytest.mark.slow
 def test_rejected_document_does_not_block_the_others(horae: Horae, file: Path) -> None:
     more = (
         '---\nname: bad\nschedule: "61 * * * *"\ntz: UTC\ntarget: {type: noop}\nretires: 3\n---\n[]\n---\nname: beat\n'
@@ -175,6 +176,7 @@ def test_past_run_at_is_rejected_only_for_new_jobs(horae: Horae, server: Server)
     assert summary(horae("job", "apply", "-f", "-", input=body)) == {"unchanged": 1}
 
 
+@pytest.mark.slow
 def test_prune_is_skipped_if_a_manifest_is_unreadable(horae: Horae, file: Path) -> None:
     horae("job", "apply", "-f", str(file))
     for text in ("schedule: '@daily'\n", "a: [\n"):
@@ -285,6 +287,7 @@ def test_masked_notification_secret_is_preserved(horae: Horae, server: Server, f
     assert "notify.signing_secret" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
 
 
+@pytest.mark.slow
 def test_version_conflict_is_retried(horae: Horae, server: Server, file: Path) -> None:
     horae("job", "apply", "-f", str(file))
     edit(file, "0 2 * * *", "0 3 * * *")
@@ -308,6 +311,7 @@ async def late_always() -> None:
     raise PreconditionFailed
 
 
+@pytest.mark.slow
 def test_summary_is_printed_when_the_cluster_is_unavailable(horae: Horae, server: Server, file: Path) -> None:
     server.backend.fail_with(Unavailable())
     result = horae("job", "apply", "-f", str(file), exit_code=3)
@@ -333,6 +337,7 @@ def test_input_without_jobs_is_an_error(horae: Horae) -> None:
     assert "horae k8s import" in horae("job", "apply", "-f", "-", input=kubernetes, exit_code=1).stderr
 
 
+@pytest.mark.slow
 def test_team_option_applies_to_jobs_without_a_team(horae: Horae, file: Path) -> None:
     horae("job", "apply", "-f", str(file), "--team", "ops")
     teams = {job["name"]: job["team"] for job in json.loads(horae("job", "list").stdout)["items"]}

@@ -169,6 +169,7 @@ def test_no_team_is_created_silently(horae: Horae, command: str, text: str) -> N
     assert "is new" not in run("biling")
 
 
+@pytest.mark.slow
 def test_a_throttled_apply_waits(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     left = throttle(monkeypatch, 1)
     assert (apply(horae, [JOB]), left) == ("created", [])
@@ -201,6 +202,7 @@ def test_changing_a_job_from_a_file_warns(horae: Horae, tmp_path: Path) -> None:
     assert "manages" not in horae("job", "update", "a", "--name", "b").stderr
 
 
+@pytest.mark.slow
 def test_unknown_names_come_with_a_remedy(horae: Horae) -> None:
     apply(horae, [JOB, GROUP])
     assert "Did you mean a --team billing?" in horae("job", "history", "billing/a", exit_code=1).stderr
@@ -209,6 +211,7 @@ def test_unknown_names_come_with_a_remedy(horae: Horae) -> None:
     assert "horae group set" in horae("job", "update", "a", "--group", "other", exit_code=1).stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("year", "state"), [(2001, "active"), (2034, "paused")])
 def test_a_new_job_whose_pause_has_ended_gets_a_warning(horae: Horae, year: int, state: str) -> None:
     text = json.dumps(JOB | {"state": "paused", "paused_until": f"{year}-01-01T00:00:00Z"})

@@ -87,6 +87,7 @@ def test_a_paused_one_off_that_is_due_cannot_fire_before_its_pause(horae: Horae,
     assert first_ticks[0] > NOW_MS + 10**12 and new.backend.jobs()[0].run_at_ms == NOW_MS + TICK_MS
 
 
+@pytest.mark.slow
 def test_finished_does_not_suppress_a_future_tick(horae: Horae) -> None:
     apply(horae, JOB | ONE_OFF | {"finished": True})
     assert shown_job(horae, "beat")["next_run_at"] is not None

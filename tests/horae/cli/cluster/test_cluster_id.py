@@ -41,6 +41,7 @@ def job_count(node: Server) -> int:
         return len(client.jobs()["items"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cluster_id", "error"), [("second", WrongCluster), ("", NoQuorum)])
 def test_client_writes_nothing_to_a_node_that_left_its_cluster(node: Server, cluster_id: str, error: Any) -> None:
     with Client(node.address, retry_s=0) as client:

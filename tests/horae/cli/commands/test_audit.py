@@ -33,6 +33,7 @@ def test_audit_filters_select_entries(horae: Horae, server: Server) -> None:
     assert numbers(horae, "--to", "2026-11-30T01:01:00Z") == [4, 3, 2, 1]
 
 
+@pytest.mark.slow
 def test_audit_is_paginated(horae: Horae, server: Server) -> None:
     for job_id in "ABCDE":
         server.backend.audit_put_job(job_id)

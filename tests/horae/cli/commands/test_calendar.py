@@ -3,11 +3,14 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.support.horae.cli import Horae, create
 
 SAMPLES = Path(__file__).parents[3] / "data/icalendar"
 
 
+@pytest.mark.slow
 def test_calendars_are_set_listed_shown_and_deleted(horae: Horae) -> None:
     created = horae("calendar", "set", "x", "--day", "2026-12-25", "--day", "2026-12-31/2027-01-01", "--tz", "UTC")
     assert json.loads(created.stdout)["version"] == 1

@@ -10,6 +10,7 @@ from tests.support.httpapi.threaded import Server
 from tests.support.statemachine.workers import open_worker, worker_token
 
 
+@pytest.mark.slow
 def test_status_shows_the_leader_and_nodes(horae: Horae) -> None:
     assert json.loads(horae("cluster", "status").stdout)["leader"] == "n1"
     text = horae("cluster", "status", "--local", "-o", "table").stdout

@@ -86,6 +86,7 @@ def test_server_precedence_is_flags_then_environment_then_context(run: Run, serv
     assert "from HORAE_URL" in run("cluster", "status", HORAE_URL=unreachable, exit_code=3).stderr
 
 
+@pytest.mark.slow
 def test_next_server_is_tried_if_one_is_unreachable(run: Run, server: Server, unreachable: str) -> None:
     run("context", "set", "prod", "--server", unreachable, "--server", server.address)
     assert json.loads(run("cluster", "status").stdout)["node"] == "n1"
@@ -189,6 +190,7 @@ def test_context_token_is_sent_only_to_its_servers(
     assert "token file of context prod" in run("cluster", "status", exit_code=2).stderr
 
 
+@pytest.mark.slow
 def test_rejected_token_error_names_its_source(run: Run, server: Server) -> None:
     server.backend.fail_with(Unauthorized())
     url = server.address
@@ -220,6 +222,7 @@ def test_path_that_is_not_text_leaves_the_contexts_usable(run: Run) -> None:
     assert "/𠮷田/token" in run("context", "list").stdout
 
 
+@pytest.mark.slow
 @each_saved_form
 def test_saved_form_of_a_token_file_is_not_sent(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, save: Save

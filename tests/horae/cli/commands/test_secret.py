@@ -14,6 +14,7 @@ from tests.support.saved_text import Save, each_saved_form
 PLACE = ("default", "key")
 
 
+@pytest.mark.slow
 def test_a_secret_is_set_listed_and_deleted(horae: Horae, server: Server) -> None:
     created = json.loads(horae("secret", "set", "key", "--team", "red", input="hunter2\n").stdout)
     assert (created["name"], created["team"], created["version"]) == ("key", "red", 1)
@@ -26,6 +27,7 @@ def test_a_secret_is_set_listed_and_deleted(horae: Horae, server: Server) -> Non
     assert "key" in horae("secret", "delete", "key", exit_code=1).stderr
 
 
+@pytest.mark.slow
 def test_value_is_read_from_a_file_or_standard_input(horae: Horae, server: Server, tmp_path: Path) -> None:
     file = tmp_path / "key"
     for data, value in ((b"from a file", "from a file"), (b"two\nlines\n\n", "two\nlines\n"), (b"crlf\r\n", "crlf")):
@@ -45,6 +47,7 @@ def test_value_is_prompted_for_without_echo_on_a_terminal(
     assert "Value" in prompted.stderr and "hunter2" not in prompted.output
 
 
+@pytest.mark.slow
 def test_version_option_is_a_compare_and_set(horae: Horae) -> None:
     horae("secret", "set", "key", "--version", "0", input="hunter2")
     horae("secret", "set", "key", "--version", "0", input="hunter2", exit_code=1)

@@ -3,6 +3,8 @@
 import json
 from typing import Any
 
+import pytest
+
 from horae_sdk import Client
 from tests.support.horae.cli import Horae, shown_job
 from tests.support.httpapi.threaded import Server
@@ -63,12 +65,14 @@ def test_status_is_found_by_key(horae: Horae, server: Server) -> None:
     assert json.loads(horae(*status).stdout)["output"] == "one\n\x1b]0;two\n"
 
 
+@pytest.mark.slow
 def test_status_says_why_a_lost_attempt_has_no_output(horae: Horae, server: Server) -> None:
     server.backend.fire(schedule(horae, "remind", "7"), is_last=True)
     work(server, "w1", "remind", outcome="lost")
     assert lines(horae, "task", "status", "shop", "remind", "7")[-1].startswith("Attempt 1 was lost.")
 
 
+@pytest.mark.slow
 def test_a_task_job_is_listed_and_updated(horae: Horae) -> None:
     schedule(horae, "remind", "7")
     horae("job", "update", "shop.remind.7", "--task", "nudge")
@@ -91,6 +95,7 @@ def test_a_task_is_paused_purged_and_resumed(horae: Horae, server: Server) -> No
     assert lines(horae, "run", "list", "--application", "shop", "--task", "other") == ["No runs found."]
 
 
+@pytest.mark.slow
 def test_calls_are_listed_only_on_request(horae: Horae) -> None:
     schedule(horae, "remind", "1")
     horae("job", "create", "--name", "nightly", "--schedule", "@every 1h", "--noop")
@@ -102,6 +107,7 @@ def test_calls_are_listed_only_on_request(horae: Horae) -> None:
     assert names("--calls") == names("--prefix", "shop.") == ["shop.remind.1"]
 
 
+@pytest.mark.slow
 def test_dead_runs_are_grouped_by_exception_type(horae: Horae, server: Server) -> None:
     for key, error in enumerate(["KeyError: 1", "KeyError: 2", "TimeoutError"]):
         server.backend.fire(schedule(horae, "remind", str(key)), is_last=True)

@@ -13,6 +13,7 @@ def settings(horae: Horae, team: str) -> tuple[Any, ...]:
     return shown["max_concurrent"], shown["weight"], shown["max_jobs"], shown["version"]
 
 
+@pytest.mark.slow
 def test_set_changes_only_the_given_options(horae: Horae) -> None:
     horae("team", "set", "red", "--max-concurrent", "20", "--weight", "3")
     assert settings(horae, "red") == (20, 3, None, 1)

@@ -3,6 +3,8 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from node.base.access_keys import is_cluster_token
 from node.base.clock import SystemClock
 from statemachine.model.records import Token
@@ -12,6 +14,7 @@ from tests.support.httpapi.backend import NOW_MS
 from tests.support.httpapi.threaded import Server
 
 
+@pytest.mark.slow
 def test_token_is_created_listed_and_revoked(horae: Horae) -> None:
     created = json.loads(horae("token", "create", "ci", "--role", "editor", "--team", "red").stdout)
     assert created["token"].startswith(f"hor_{created['token_id']}_")

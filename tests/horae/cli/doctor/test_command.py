@@ -55,6 +55,7 @@ def test_unreachable_cluster_is_an_error(horae: Horae) -> None:
     assert "hunter2" not in found["message"]
 
 
+@pytest.mark.slow
 def test_node_that_refuses_the_request_says_what_it_waits_for(horae: Horae, server: Server) -> None:
     def as_with_an_empty_data_directory(*_: Any, **__: Any) -> None:
         raise Unavailable
@@ -112,6 +113,7 @@ def test_node_that_is_asked_knows_best_whether_it_is_ready(
     horae("doctor", "--server", both, exit_code=exit_code)
 
 
+@pytest.mark.slow
 def test_jobs_are_checked_in_pages_up_to_a_limit(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.cluster.unrunnable.JOBS_CHECKED_MAX", 2)
     backend = server.backend

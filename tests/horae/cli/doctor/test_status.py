@@ -45,6 +45,7 @@ def test_without_a_quorum_local_data_is_shown(horae: Horae, server: Server) -> N
     assert "NO QUORUM" in text and "1 healthy" not in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_slow", [True, False])
 def test_a_slow_or_failed_forecast_does_not_fail_the_command(
     horae: Horae, monkeypatch: pytest.MonkeyPatch, is_slow: bool
@@ -76,6 +77,7 @@ def test_an_outage_is_one_problem(horae: Horae, server: Server) -> None:
     assert "api.test" not in horae("status", "--team", "blue").stdout
 
 
+@pytest.mark.slow
 def test_missed_ticks_are_reported_after_their_job_has_recovered(horae: Horae, server: Server) -> None:
     backend = server.backend
     job_id = backend.create_job(name="frequent")
@@ -88,6 +90,7 @@ def test_missed_ticks_are_reported_after_their_job_has_recovered(horae: Horae, s
     assert text.startswith("104 ticks were missed") and "many ticks" in text
 
 
+@pytest.mark.slow
 def test_overdue_ticks_are_not_all_clear(horae: Horae, server: Server) -> None:
     server.backend.create_job()
     server.backend.clock.now_ms += 20_000
@@ -95,6 +98,7 @@ def test_overdue_ticks_are_not_all_clear(horae: Horae, server: Server) -> None:
     assert "tick_overdue" in text and "Nothing is failing" not in text
 
 
+@pytest.mark.slow
 def test_a_cluster_with_results_is_not_new_even_without_jobs(horae: Horae, server: Server) -> None:
     backend = server.backend
     job_id = backend.create_job()

@@ -84,6 +84,7 @@ def test_a_run_that_is_cancelled_before_its_start_is_not_a_skip(horae: Horae, se
     assert receipt(horae, server, 1) == "2 due, 1 succeeded, 1 cancelled, 0 unaccounted"
 
 
+@pytest.mark.slow
 def test_require_success_fails_for_pruned_history(horae: Horae, server: Server) -> None:
     backend = server.backend
     job_id = backend.create_job(name="a", keep_runs=1)

@@ -37,6 +37,7 @@ def test_commands_with_the_same_name_get_their_distinct_arguments_but_no_option_
     assert job_names(commands) == ["dump-a-full", "dump-b-password"] == job_names(commands[::-1])[::-1]
 
 
+@pytest.mark.slow
 @given(
     st.text() | st.lists(st.sampled_from(["sh", "-c", "cd", "php", "-d", "nice", ";", ">", "''", "x"])).map(" ".join)
 )

@@ -185,6 +185,7 @@ def test_text_that_looks_like_a_run_value_stays_literal(horae: Horae) -> None:
     assert argv[-1] == "echo $${run:id} $${run:i} ${run:-x}"
 
 
+@pytest.mark.slow
 def test_notes_name_the_jobs_that_share_a_line(horae: Horae) -> None:
     listed = [LISTED, LISTED | {"name": "everywhere", "tags": {}}]
     shown = horae("dkron", "import", "-", "--dry-run", input=json.dumps(listed))

@@ -124,6 +124,7 @@ def test_entry_is_imported_without_mail_if_the_nodes_cannot_send_any(cluster: Cl
         assert item["result"] == result and any("without notify.to" in note for note in item["notes"])
 
 
+@pytest.mark.slow
 def test_unnamed_standard_input_cannot_update_a_job(cluster: Cluster) -> None:
     cluster.load("@daily backup", file="-")
     [remedy] = cluster.load("@hourly backup", file="-", exit_code=1)["backup"]["refusals"]
@@ -202,6 +203,7 @@ def test_table_output_shows_the_diff(cluster: Cluster) -> None:
     assert 'updated default/backup\n  ~ schedule: "0 1 * * *" → "0 2 * * *"\ndisappeared default/shop-' in shown
 
 
+@pytest.mark.slow
 def test_job_apply_keeps_the_source(cluster: Cluster) -> None:
     cluster.load("0 1 * * * backup")
     source = cluster.jobs()["backup"]["source"]
@@ -340,6 +342,7 @@ def test_jobs_with_unmasked_digests_are_recognised_and_lose_them(
     assert not [one for one in unmasked if one in stored]
 
 
+@pytest.mark.slow
 def test_a_pipe_without_a_source_replaces_no_credential(cluster: Cluster) -> None:
     cluster.load("@daily dump --password=hunter", file="-")
     [item] = cluster.load("@daily dump --password=swordfish", file="-").values()

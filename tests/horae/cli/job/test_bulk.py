@@ -72,6 +72,7 @@ def test_delete_says_how_many_runs_it_drops(horae: Horae) -> None:
     assert json.loads(horae("job", "delete", "--all", "--yes").stdout)["items"][0]["dropped_runs"] == 1
 
 
+@pytest.mark.slow
 def test_unknown_name_does_not_stop_the_others(horae: Horae, server: Server, jobs: None) -> None:
     result = horae("job", "pause", "a", "x\x1b[2J", "b", "-o", "table", exit_code=1, color=True)
     assert result.stdout == "paused default/a\npaused red/b\n2 paused, 1 failed\n"

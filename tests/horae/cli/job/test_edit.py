@@ -73,6 +73,7 @@ def test_errors_reopen_the_editor(horae: Horae, editor: Editor) -> None:
     assert shown_job(horae, "beat")["timeout_s"] == 300
 
 
+@pytest.mark.slow
 def test_edit_that_cannot_be_saved_is_kept(horae: Horae, editor: Editor, tmp_path: Path) -> None:
     create(horae)
     editor(lambda text: text + "timeout_s: -1\n", lambda text: text)
@@ -87,6 +88,7 @@ def test_edit_that_cannot_be_saved_is_kept(horae: Horae, editor: Editor, tmp_pat
     assert shown_job(horae, "beat")["timeout_s"] == 7
 
 
+@pytest.mark.slow
 def test_concurrent_changes_to_other_fields_are_merged(horae: Horae, editor: Editor) -> None:
     create(horae)
 

@@ -36,6 +36,7 @@ def test_list_filters_select_jobs(horae: Horae) -> None:
     horae("job", "list", "--sort", "color", exit_code=2)
 
 
+@pytest.mark.slow
 def test_create_sends_every_option(horae: Horae) -> None:
     created = horae(
         *("job", "create", "--name", "report", "--team", "billing", "--schedule", "0 2 * * *"),
@@ -60,12 +61,14 @@ def test_create_sends_every_option(horae: Horae) -> None:
     assert job["run_on"] == {"zone": "eu", "a": "b"}
 
 
+@pytest.mark.slow
 def test_create_prints_the_api_response(horae: Horae) -> None:
     assert list(create(horae)) == ["job_id", "next_run_at", "version"]
     text = horae("job", "create", "--name", "b", "--run-at", "2030-01-01T00:00:00Z", "--noop", "-o", "table").stdout
     assert text.endswith(", next run 2030-01-01T00:00:00.000Z\n")
 
 
+@pytest.mark.slow
 def test_create_reads_a_file_or_standard_input(horae: Horae, tmp_path: Path) -> None:
     body = json.dumps({"name": "beat", "schedule": "@every 5s", "target": {"type": "noop"}})
     (tmp_path / "job.json").write_text(body)
@@ -81,6 +84,7 @@ def test_duplicate_name_exits_with_1(horae: Horae) -> None:
     assert "name" in result.stderr
 
 
+@pytest.mark.slow
 def test_list_prints_json_in_a_pipe_and_a_table_on_request(horae: Horae) -> None:
     job_id = create(horae)["job_id"]
     assert [job["job_id"] for job in json.loads(horae("job", "list").stdout)["items"]] == [job_id]
@@ -155,6 +159,7 @@ def test_list_is_paginated(horae: Horae) -> None:
     assert "--cursor" in horae("job", "list", "--limit", "2", "-o", "table").stdout
 
 
+@pytest.mark.slow
 def test_a_job_is_found_by_name_or_id(horae: Horae) -> None:
     job_id = create(horae)["job_id"]
     create(horae, "--team", "other")
@@ -251,6 +256,7 @@ def test_saving_a_secret_reference_in_args_gives_a_warning(horae: Horae) -> None
         assert "warning: default/c: args" in horae("job", "apply", "-f", "-", *flags, input=json.dumps(manifest)).stderr
 
 
+@pytest.mark.slow
 def test_success_text_has_a_flag(horae: Horae) -> None:
     horae("job", "create", "--name", "a", "--run-in", "1d", "--url", "http://127.0.0.1:9/", "--success-text", "done")
     assert json.loads(horae("job", "show", "a").stdout)["target"]["success_text"] == "done"

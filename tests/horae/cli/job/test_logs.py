@@ -61,6 +61,7 @@ def test_a_deleted_job_is_found_by_its_name(horae: Horae, server: Server) -> Non
     assert f"`horae run list {job_id}`" in horae("job", "logs", "beat", "--failed", exit_code=1).stderr
 
 
+@pytest.mark.slow
 def test_follow_prefers_a_run_that_is_about_to_start(
     horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -138,6 +139,7 @@ def test_result_survives_a_lost_log_and_an_outage(
     assert "no longer on node n1" in horae("job", "run", "beat", "--wait").stderr
 
 
+@pytest.mark.slow
 def test_run_on_all_nodes(horae: Horae, server: Server, on_start: OnStart) -> None:
     def fail_node_run(parent: str) -> None:
         with urlopen(f"{server.address}/v1/runs/{parent}/nodes") as response:

@@ -62,12 +62,14 @@ def test_only_the_given_fields_change(horae: Horae, flags: str, changed: dict[st
     assert (result["result"], manifest_of(shown_job(horae, result["job_id"]))) == ("updated", expected)
 
 
+@pytest.mark.slow
 def test_command_flag_keeps_a_container_target(horae: Horae) -> None:
     apply(horae, target={"type": "container", "image": "a:1"})
     horae("job", "update", "a", "--command", "ls")
     assert manifest_of(shown_job(horae, "a"))["target"] == {"type": "container", "image": "a:1", "command": ["ls"]}
 
 
+@pytest.mark.slow
 def test_dry_run_and_repeated_values_change_nothing(horae: Horae) -> None:
     apply(horae)
     text = horae("job", "update", "a", "--timeout", "1m", "--dry-run", "-o", "table").stdout

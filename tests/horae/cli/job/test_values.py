@@ -24,6 +24,7 @@ def test_unquoted_value_in_a_text_field_is_that_text(horae: Horae, command: tupl
     assert job["timeout_s"] == 1.5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [

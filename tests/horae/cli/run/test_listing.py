@@ -69,6 +69,7 @@ def test_narrow_table_omits_columns_to_keep_one_line_per_run(
     assert row.startswith("nightly-billing-report") and note == "-o wide adds: RUN ID"
 
 
+@pytest.mark.slow
 def test_common_first_attempts_work_or_name_the_right_command(horae: Horae, runs: list[str]) -> None:
     assert horae("run", "list", "--job", "beat").stdout == horae("run", "list", "beat").stdout
     for command, (code, hint) in {

@@ -38,6 +38,7 @@ def test_run_on_all_nodes_is_shown_per_node(horae: Horae, server: Server) -> Non
     assert horae("run", "logs", parent).stdout == "==> n1 <==\nhello\n"
 
 
+@pytest.mark.slow
 def test_a_run_is_cancelled(horae: Horae, server: Server) -> None:
     create(horae)
     first, second = (json.loads(horae("job", "run", "beat").stdout)["run_id"] for _ in range(2))

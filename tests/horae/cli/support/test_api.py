@@ -51,6 +51,7 @@ def test_unknown_run_id_suggests_run_list(horae: Horae, verb: str) -> None:
     assert "nightly-report" in stderr and "horae run list JOB" in stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "error", [NoSuchPath(), Malformed("Invalid.", [FieldError(path="health", message="unknown parameter")])]
 )

@@ -53,6 +53,7 @@ def test_job_names_are_completed(complete: Complete, horae: Horae) -> None:
     assert complete("job", "list", "--team", "d") == ["default"]
 
 
+@pytest.mark.slow
 def test_secret_names_are_completed(complete: Complete, horae: Horae) -> None:
     for name, team in (("key", "default"), ("keys", "red"), ("other", "default")):
         horae("secret", "set", name, "--team", team, input="hunter2")

@@ -104,6 +104,7 @@ def test_unchanged_result_is_printed_once_in_a_pipe(
     assert json.loads(line) == json.loads(horae(*command).stdout)
 
 
+@pytest.mark.slow
 def test_each_change_prints_a_new_line(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     job_id = create(horae)["job_id"]
     stop_after(monkeypatch, 2, lambda: server.backend.fire(job_id))

@@ -10,6 +10,7 @@ from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import Pair
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_drain_is_forwarded_to_the_named_node(pair: Pair, node: str) -> None:
     async with AsyncClient(str(pair.clients[node].make_url("/")).rstrip("/"), retry_s=0) as client:

@@ -156,6 +156,7 @@ async def test_api_addresses_are_probed(api: TestClient) -> None:
     assert brief(probe.findings) == "warning api_unreachable n2"
 
 
+@pytest.mark.slow
 async def test_application_without_workers_is_shown_only_to_its_team(api: TestClient, backend: Backend) -> None:
     target = {"type": "task", "application": "shop", "task": "mail"}
     backend.fire(await backend.create_job(team="red", target=target), is_last=True)

@@ -57,6 +57,7 @@ async def test_preview_of_several_expressions_is_their_union(api: TestClient) ->
     assert (await response.json())["ticks"] == ["2026-11-30T01:30:00.000Z", "2026-11-30T02:00:00.000Z"]
 
 
+@pytest.mark.slow
 async def test_preview_uses_the_schedule_of_a_job(api: TestClient) -> None:
     spec = {"name": "a", "schedule": "0 2 * * *", "tz": "Europe/Berlin", "target": {"type": "noop"}}
     job_id = (await (await api.post("/v1/jobs", json=spec)).json())["job_id"]

@@ -153,6 +153,7 @@ async def test_line_limit_ends_the_batch(api: TestClient, monkeypatch: pytest.Mo
     assert [(result["line"], result["status"]) for result in results] == [(1, 201), (2, 201), (3, 413)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", ["BATCH_BYTES_MAX", "LINE_BYTES_MAX"])
 async def test_byte_limits_end_the_batch(api: TestClient, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     monkeypatch.setattr(httpapi.framework.batch, limit, 200)

@@ -60,6 +60,7 @@ async def test_put_is_validated_like_a_create(api: TestClient) -> None:
     assert (await api.put("/v1/jobs/01JDAAAAAAAAAAAAAAAAAAAAAA", json=JOB)).status == 404
 
 
+@pytest.mark.slow
 async def test_patch_sets_and_resets_fields(api: TestClient) -> None:
     created = await (await api.post("/v1/jobs", json=EXAMPLE_JOB)).json()
     path = f"/v1/jobs/{created['job_id']}"
@@ -156,6 +157,7 @@ async def test_update_keeps_a_job_paused(api: TestClient) -> None:
     assert (body["state"], body["pause_reason"], body["next_run_at"]) == ("paused", "x", None)
 
 
+@pytest.mark.slow
 async def test_pause_with_the_same_key_is_applied_once(api: TestClient) -> None:
     path, key = f"/v1/jobs/{(await create_job(api))['job_id']}", {"Idempotency-Key": "k"}
     await api.post(f"{path}:pause", headers=key)

@@ -11,6 +11,7 @@ ARGS = '{"id":123456789012345678901234567890,"ten":10.0,"v":1.10,"pi":3.14159265
 JOB = '{"name":"a","schedule":"@every 1h","tz":"UTC","target":{"type":"noop"},"timeout_s":1.50,"args":%s}'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("verb", "path", "body"),
     [
@@ -43,6 +44,7 @@ async def test_a_manual_run_keeps_its_numbers(api: TestClient, backend: Backend)
     assert backend.run((await response.json())["run_id"]).args == ARGS.encode()
 
 
+@pytest.mark.slow
 async def test_the_exponent_that_python_writes_is_no_change(api: TestClient) -> None:
     await api.put("/v1/jobs/a", data=JOB % "[0.00001,1e16]", headers=JSON)
     again = await api.put("/v1/jobs/a", data=JOB % "[1e-05,1e+16]", headers=JSON)

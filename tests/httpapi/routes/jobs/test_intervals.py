@@ -33,6 +33,7 @@ async def test_backfill_counts_from_a_past_anchor(api: TestClient) -> None:
     assert (plan["count"], plan["last_at"]) == (3, "2026-11-03T17:00:00.000Z")
 
 
+@pytest.mark.slow
 async def test_epoch_job_keeps_its_ticks_until_they_are_changed(api: TestClient) -> None:
     await send(api, "POST", "/v1/jobs", JOB | {"interval_mode": "epoch"}, status=201)
     job = await send(api, "GET", PATH)

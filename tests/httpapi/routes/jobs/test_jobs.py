@@ -57,6 +57,7 @@ async def test_key_header_and_key_field_must_match(api: TestClient) -> None:
     assert (await response.json())["errors"][0]["path"] == "idempotency_key"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["", " a", "a ", "ä", "a\nb", "x" * 256])
 async def test_invalid_idempotency_key_is_rejected(empty_api: ClientSession, key: str) -> None:
     response = await empty_api.post("/v1/jobs", json=JOB | {"idempotency_key": key})
@@ -166,6 +167,7 @@ async def test_named_priority_is_returned_as_a_number(api: TestClient) -> None:
     assert (await (await api.get(f"/v1/jobs/{created['job_id']}")).json())["priority"] == 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job_id", ["01JD0000000000000000000000", "x" * 300, "a%20b", "%F0%9F%92%A5", "a.b"])
 async def test_unknown_job_returns_404(api: TestClient, job_id: str) -> None:
     for method, path in (("GET", ""), ("DELETE", ""), ("GET", "/runs"), ("POST", ":run")):
@@ -248,6 +250,7 @@ async def test_at_most_once_defaults_to_no_retries_and_can_be_patched(api: TestC
         assert (body["delivery"], body["max_retries"]) == expected
 
 
+@pytest.mark.slow
 async def test_jobs_are_listed_by_health_with_their_last_error(backend: Backend, api: TestClient) -> None:
     failing = await backend.create_job(name="sync", labels={"env": "prod"}, max_retries=1)
     late = await backend.create_job(name="report", team="data", labels={"env": "test"})

@@ -80,6 +80,7 @@ async def test_sorting_by_next_run_puts_jobs_without_one_last(api: TestClient, j
     assert await names(api, "sort=next_run_at&team=blue") == ["daily report", "beat"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sort", ["", "sort=name&", "sort=next_run_at&"])
 async def test_pages_list_each_job_once_despite_deletions(api: TestClient, jobs: dict[str, str], sort: str) -> None:
     await api.post(f"/v1/jobs/{jobs['hourly']}:pause")
@@ -98,6 +99,7 @@ async def test_pages_list_each_job_once_despite_deletions(api: TestClient, jobs:
     assert fetched == whole
 
 
+@pytest.mark.slow
 async def test_cursor_of_another_sort_order_is_rejected(api: TestClient) -> None:
     for changes in JOBS:
         await api.post("/v1/jobs", json=NOOP | changes)

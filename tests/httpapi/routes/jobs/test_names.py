@@ -350,6 +350,7 @@ async def test_batch_put(api: TestClient, backend: Backend) -> None:
     assert applied_index(backend) == index
 
 
+@pytest.mark.slow
 async def test_batch_put_creates_in_one_write_and_survives_a_race(pair: Pair) -> None:
     index = applied_index(pair.n1)
     before_next_write(pair.n1, lambda: call(pair.clients["n2"], "PUT", "j7", BEAT | {"args": 1}))

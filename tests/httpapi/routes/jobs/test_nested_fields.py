@@ -15,6 +15,7 @@ def job(**oauth2: Any) -> dict[str, Any]:
     return JOB | {"target": {"type": "http", "url": "https://a.example", "oauth2": CLIENT | oauth2}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "value"),
     [("client_secret", "s3cret"), ("scope", "s3cret"), ("client_auth", "s3cret"), ("client_id", "s3cret" * 100)],

@@ -17,6 +17,7 @@ def spec(**target: Any) -> dict[str, Any]:
     return {"name": "a", "schedule": "@every 5s", "target": TARGET | target}
 
 
+@pytest.mark.slow
 async def test_no_response_contains_the_signing_secret(api: TestClient) -> None:
     created = await api.post("/v1/jobs", json=spec())
     assert created.status == 201, await created.text()
@@ -55,6 +56,7 @@ async def test_patching_other_fields_keeps_the_signing_secret(backend: Backend, 
     assert (await removed.json())["target"]["signing_secret"] is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("secret", ["whsec_!s3cret", "s3cret", 7, ["s3cret"], "whsec_********"])
 async def test_validation_errors_do_not_echo_the_signing_secret(empty_api: ClientSession, secret: Any) -> None:
     response = await empty_api.post("/v1/jobs", json=spec(signing_secret=secret))

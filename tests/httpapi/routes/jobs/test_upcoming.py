@@ -27,6 +27,7 @@ async def test_upcoming_ticks_are_listed(api: TestClient) -> None:
     assert "Horae-Applied-Index" in response.headers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("within", ["0", "8d", "1w1s", "-1", "h"])
 async def test_invalid_window_is_rejected(empty_api: ClientSession, within: str) -> None:
     response = await empty_api.get(f"/v1/upcoming?within={within}")

@@ -83,6 +83,7 @@ async def test_if_match_detects_a_new_description(api: TestClient, backend: Back
         await call(api, "PATCH", job, {"description": text}, headers={"If-Match": '"1"'}, status=status)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("args", [dict.fromkeys(map(str, range(999)), 1), {"k" * 9999: {"a": 1, "b": 2}}])
 async def test_a_diff_is_not_much_larger_than_its_versions(api: TestClient, backend: Backend, args: Any) -> None:
     job = await backend.create_job(args={})
@@ -147,6 +148,7 @@ async def test_a_pause_can_be_retried_after_its_end(api: TestClient, backend: Ba
     await call(api, "POST", f"{await backend.create_job(name='b')}:pause", body, headers=key, status=422)
 
 
+@pytest.mark.slow
 async def test_a_late_leader_resumes_each_job_at_the_end_of_its_pause(
     api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch
 ) -> None:

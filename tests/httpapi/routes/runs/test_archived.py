@@ -51,6 +51,7 @@ async def job_with_runs(backend: Backend, outcomes: str, **fields: Any) -> tuple
     return job_id, [ends[letter](backend.fire(job_id)) for letter in outcomes][::-1]
 
 
+@pytest.mark.slow
 async def test_runs_of_all_jobs_have_names_and_stay_within_the_team(backend: Backend, secured: TestClient) -> None:
     red, (recent, archived) = await job_with_runs(backend, "sd", name="gone", team="red", labels={"env": "prod"})
     _, [blue] = await job_with_runs(backend, "s", team="blue", labels={"env": "prod"})

@@ -50,6 +50,7 @@ async def test_reported_output_becomes_the_attempts_log(backend: Backend, api: T
     assert await log.text() == "no disk\nä\n"
 
 
+@pytest.mark.slow
 async def test_stale_token_or_conflicting_outcome_is_fenced(backend: Backend, api: TestClient) -> None:
     run = await detached(backend)
     path = f"/v1/runs/{run.run_id}"
@@ -84,6 +85,7 @@ async def test_heartbeat_before_the_attempt_is_detached_returns_no_lease(backend
     assert response == (200, {"run_id": run.run_id, "lease_until": None})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["complete", "heartbeat"])
 @pytest.mark.parametrize("run_id", ["0193f2000000-01JD0000000000000000000000", "x" * 300, "%00"])
 async def test_report_for_an_unknown_run_returns_404(api: TestClient, call: str, run_id: str) -> None:
@@ -125,6 +127,7 @@ async def test_invalid_report_names_the_field(
     assert (status, [error["path"] for error in response["errors"]]) == (422, [path])
 
 
+@pytest.mark.slow
 async def test_client_completes_a_run_and_a_late_heartbeat_is_fenced(backend: Backend, api: TestClient) -> None:
     run = await detached(backend)
     async with AsyncClient(str(api.make_url("/")), retry_s=0) as client:

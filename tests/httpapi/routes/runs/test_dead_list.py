@@ -86,6 +86,7 @@ async def test_dismissal_is_audited_and_leaves_runs_that_died_later(backend: Bac
     assert {"dismiss_runs", job_id, "report: HTTP 503"} <= set(entry.values())
 
 
+@pytest.mark.slow
 async def test_bulk_dismissal_continues_from_its_cursor(
     backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:

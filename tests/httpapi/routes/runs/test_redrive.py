@@ -34,6 +34,7 @@ async def test_dead_runs_are_listed_newest_first_by_team_or_job(backend: Backend
     assert await listed(api, cursor=page["next_cursor"]) == [first]
 
 
+@pytest.mark.slow
 async def test_only_a_dead_run_can_be_redriven(backend: Backend, api: TestClient) -> None:
     [run_id] = await dead_runs(backend, 1)
     response = await api.post(f"/v1/runs/{run_id}:redrive", headers={"Idempotency-Key": "k"})

@@ -94,6 +94,7 @@ async def test_unknown_run_returns_404(api: TestClient) -> None:
             assert (response.status, response.content_type) == (404, "application/problem+json")
 
 
+@pytest.mark.slow
 async def test_runs_are_paginated_newest_first(backend: Backend, api: TestClient) -> None:
     """New runs must not shift later pages (dkron#547)."""
     job_id = (await create_job(api))["job_id"]

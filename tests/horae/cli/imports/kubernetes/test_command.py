@@ -25,6 +25,7 @@ def test_cronjobs_are_imported_and_other_objects_skipped(horae: Horae) -> None:
     assert json.loads(horae("k8s", "import", "-", input=manifests).stdout)["summary"]["unchanged"] == 1
 
 
+@pytest.mark.slow
 def test_kubectl_list_output_is_accepted(horae: Horae) -> None:
     bodies = [cron_job(metadata={"name": name}) for name in ("a", "b")]
     listed = text({"apiVersion": "v1", "kind": "List", "items": bodies, "metadata": {"resourceVersion": ""}})
@@ -33,6 +34,7 @@ def test_kubectl_list_output_is_accepted(horae: Horae) -> None:
     assert json.loads(horae("job", "list").stdout)["items"] == []
 
 
+@pytest.mark.slow
 def test_container_target_requires_lossy_for_an_unsupported_field(horae: Horae) -> None:
     manifests = text(cron_job(pod={"volumes": [{"name": "x"}]}), cron_job(metadata={"name": "b"}))
     rejected = horae("k8s", "import", "-", "--target", "container", input=manifests, exit_code=1)
