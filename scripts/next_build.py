@@ -117,8 +117,9 @@ def install_build(folder: Path, release: str) -> dict[str, str]:
     metadata = folder / f"horae-{release}.dist-info" / "METADATA"
     metadata.parent.mkdir()
     metadata.write_text(f"Metadata-Version: 2.1\nName: horae\nVersion: {release}\n")
+    paths = [folder, folder / "sdk", ROOT, os.environ.get("PYTHONPATH")]  # Tests put their network guard there.
     # Without PYTHONSAFEPATH, Python would import a source tree in the working directory.
-    return {"PYTHONPATH": os.pathsep.join(map(str, (folder, folder / "sdk", ROOT))), "PYTHONSAFEPATH": "1"}
+    return {"PYTHONPATH": os.pathsep.join(str(path) for path in paths if path), "PYTHONSAFEPATH": "1"}
 
 
 def replace_once(path: Path, old: str, new: str) -> None:
