@@ -44,6 +44,7 @@ def test_refused_create_is_not_shown_as_a_success(guarded: Guarded) -> None:
     ]
 
 
+@pytest.mark.long
 def test_reset_of_a_team_and_pause_of_a_group_are_named(guarded: Guarded) -> None:
     guarded.call("PUT", "/v1/teams/billing", {"weight": 2})
     guarded.call("DELETE", "/v1/teams/billing")

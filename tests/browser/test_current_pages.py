@@ -5,6 +5,7 @@ import time
 import pytest
 
 from tests.support.browser.guarded import Guarded
+from tests.support.marks import long_cases
 
 HAS_STATE = "return !!document.querySelector(`tr:has([data-key='${arguments[0]}']) [data-state=${arguments[1]}]`)"
 
@@ -24,7 +25,7 @@ def test_live_pages_show_another_persons_pause_and_dismissal(guarded: Guarded) -
     screen.see("The job is paused.")
 
 
-@pytest.mark.parametrize("page", ["/ui/runs", "/ui/jobs/{job_id}"])
+@pytest.mark.parametrize("page", ["/ui/runs", *long_cases("/ui/jobs/{job_id}")])
 def test_older_runs_are_kept_up_to_date(guarded: Guarded, page: str) -> None:
     screen, backend = guarded.screen, guarded.backend
     job_id = backend.create_job(max_retries=0)
@@ -64,6 +65,7 @@ def test_paused_filter_has_a_job_that_was_paused_for_failing(guarded: Guarded) -
     screen.see("broken", "tbody")
 
 
+@pytest.mark.long
 def test_retried_count_opens_the_runs_that_have_since_succeeded(guarded: Guarded) -> None:
     screen, backend = guarded.screen, guarded.backend
     job_id = backend.create_job()
@@ -78,6 +80,7 @@ def test_retried_count_opens_the_runs_that_have_since_succeeded(guarded: Guarded
     screen.see("attempt 2", "tbody")
 
 
+@pytest.mark.long
 def test_failed_one_off_is_found_by_its_health_until_it_is_dismissed(guarded: Guarded) -> None:
     screen, backend = guarded.screen, guarded.backend
     job_id = backend.create_job(name="once", max_retries=0)

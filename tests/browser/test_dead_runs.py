@@ -77,6 +77,7 @@ def incident(backend: Any, jobs: int, name: str = "mail", detail: str = "HTTP 50
     return [backend.finish(run_id, outcome="failed", detail=f"{detail} for {run_id}") for run_id in runs]
 
 
+@pytest.mark.long
 def test_an_incident_is_one_row_and_needs_no_attention_once_dismissed(site: Guarded) -> None:
     screen, backend = site.screen, site.backend
     incident(backend, 3)

@@ -13,8 +13,8 @@ from tests.support.marks import long_cases
     ("name", "label", "before", "after"),
     [
         ("script", "Program and arguments", {"argv": ["sh", "-c", "cd /\nold"]}, {"argv": ["sh", "-c", "cd /\nnew"]}),
-        ("blanks", "Environment", {"env": {"PROMPT": "old> "}}, {"env": {"PROMPT": "new> "}}),
         *long_cases(
+            ("blanks", "Environment", {"env": {"PROMPT": "old> "}}, {"env": {"PROMPT": "new> "}}),
             ("empty", "Program and arguments", {"argv": ["grep", "", "old"]}, {"argv": ["grep", "", "new"]}),
             ("return", "Program and arguments", {"argv": ["tr", "a\rb", "old"]}, {"argv": ["tr", "a\rb", "new"]}),
             ("lines", "Environment", {"env": {"KEY": "a\nb", "AGE": "old"}}, {"env": {"KEY": "a\nb", "AGE": "new"}}),

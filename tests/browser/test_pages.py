@@ -161,6 +161,7 @@ def test_axe_finds_nothing_in_the_api_explorer(screen: Screen) -> None:
     assert not found, "\n".join(found)
 
 
+@pytest.mark.long
 def test_history_rows_take_one_line(guarded: Guarded) -> None:
     screen, backend = guarded.screen, guarded.backend
     job_id = backend.create_job(max_retries=0)
@@ -211,9 +212,10 @@ def test_form_saves_a_success_text_and_warns_of_a_secret_in_args(screen: Screen)
     screen.see("Saved. args contains ${secret:", ".toast")
 
 
-def test_dialogs_and_field_errors_pass_accessibility_checks(screen: Screen, sample: Sample) -> None:
+@pytest.mark.parametrize("views", VIEWS[:2])
+def test_dialogs_and_field_errors_pass_accessibility_checks(screen: Screen, sample: Sample, views: Views) -> None:
     violations = []
-    for size, theme in (("phone", "dark"), ("desktop", "light")):
+    for size, theme in views:
         with screen.emulate(size=size, theme=theme):
             screen.open(f"/ui/jobs/{sample.job_id}")
             screen.press("Pause")

@@ -3,6 +3,8 @@
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.browser.dev_node import DevNode
 from tests.support.browser.screen import Screen
 
@@ -45,6 +47,7 @@ def numbered(lines: int) -> str:
     return f"for number in range({lines}): print(f'line {{number:06}} '.ljust(99, '.'))"
 
 
+@pytest.mark.long
 def test_log_of_ten_megabytes_is_whole(screen: Screen, node: DevNode) -> None:
     open_log(screen, node, "ten-megabytes", numbered(100_000))
     assert final_state(screen) == "Complete"
@@ -75,6 +78,7 @@ def test_cut_is_labelled_at_the_top_in_the_search_and_in_the_download(
     assert size in file.read_text().partition("\n")[0]
 
 
+@pytest.mark.long
 def test_log_that_was_followed_live_is_not_complete_if_it_is_stored_cut(
     screen: Screen, node: DevNode, tmp_path: Path
 ) -> None:
@@ -94,6 +98,7 @@ for step in range(3):
     screen.see(f"{10_400_008 + 3 * 100_008 - 10 * MIB:,} bytes", ".log-cut")
 
 
+@pytest.mark.long
 def test_log_of_which_the_page_shows_a_part_is_not_complete(screen: Screen, node: DevNode) -> None:
     open_log(screen, node, "many-lines", "print('y\\n' * 510_000, end='')")
     assert final_state(screen) != "Complete"

@@ -7,6 +7,7 @@ from selenium.webdriver import ActionChains, Chrome
 from selenium.webdriver.common.keys import Keys
 
 from tests.support.browser.guarded import Guarded, guarded_dashboard
+from tests.support.marks import long_cases
 
 TOPS = "return [...document.querySelectorAll('tbody tr')].map(row => row.getBoundingClientRect().top)"
 
@@ -55,7 +56,7 @@ def test_rows_under_the_pointer_are_updated_but_do_not_move(site: Guarded) -> No
     screen.see("3 runs", "main")
 
 
-@pytest.mark.parametrize(("path", "total"), [("/ui/runs", "1 run"), ("/ui/dead", "1 dead run")])
+@pytest.mark.parametrize(("path", "total"), [("/ui/runs", "1 run"), *long_cases(("/ui/dead", "1 dead run"))])
 def test_job_filter_takes_a_name(site: Guarded, path: str, total: str) -> None:
     screen, backend = site.screen, site.backend
     for name, team in (("sync", "red"), ("sync", "blue"), ("backup", "red")):

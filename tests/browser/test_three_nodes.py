@@ -1,10 +1,12 @@
-"""The dashboard of three real nodes, through failovers, a revocation and a frozen node. One cluster serves them all."""
+"""The dashboard of three real nodes, through failovers, a revocation and a frozen node."""
 
 import json
 import urllib.request
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
+import pytest
 from selenium.webdriver import Chrome
 
 from node.launcher.cluster import LocalCluster
@@ -49,25 +51,34 @@ class Person:
         return self.screen.driver.execute_script(script)
 
 
-async def test_dashboard_stays_true_while_nodes_fail(driver: Chrome, tmp_path: Path) -> None:
+@pytest.fixture
+async def person(driver: Chrome, tmp_path: Path) -> AsyncIterator[Person]:
     with running_provider(tmp_path) as provider:
         async with LocalCluster(tmp_path / "nodes", flags=("--sso-config", str(provider.config))) as cluster:
             try:
-                person = Person(driver, cluster)
-                job_ids = create_jobs(person)
-                await save_through_a_failover(person, job_ids[0])
-                await run_all_through_a_failover(person)
-                lose_token_on_another_node(person, job_ids[0])
-                leave_a_frozen_node(person)
+                yield Person(driver, cluster)
             finally:
                 driver.get("about:blank")
                 driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
 
 
-def create_jobs(person: Person) -> list[str]:
+async def test_dashboard_follows_a_revocation_and_leaves_a_frozen_node(person: Person) -> None:
+    [job_id] = create_jobs(person, 1)
+    lose_token_on_another_node(person, job_id)
+    leave_a_frozen_node(person)
+
+
+@pytest.mark.long(repeat=True)
+async def test_actions_take_effect_once_through_failovers(person: Person) -> None:
+    job_ids = create_jobs(person, JOBS)
+    await save_through_a_failover(person, job_ids[0])
+    await run_all_through_a_failover(person)
+
+
+def create_jobs(person: Person, count: int) -> list[str]:
     # With `allow`, a second manual run could not hide as a skipped one.
     job = {"schedule": "0 0 29 2 *", "tz": "UTC", "target": {"type": "noop"}, "overlap_policy": "allow"}
-    changes = [{"operation": "create_job", "body": job | {"name": f"job-{number}"}} for number in range(JOBS)]
+    changes = [{"operation": "create_job", "body": job | {"name": f"job-{number}"}} for number in range(count)]
     return [result["job_id"] for result in person.call("POST", "/v1/changes", {"changes": changes})["results"]]
 
 

@@ -114,6 +114,7 @@ def test_impossible_times_and_misspelled_teams_are_refused_in_dialogs(berlin: Gu
     assert berlin.backend.jobs()[0].paused_ms is None
 
 
+@pytest.mark.long
 def test_filter_in_the_repeated_hour_keeps_its_instant(berlin: Guarded) -> None:
     screen, second = berlin.screen, "2026-10-25T01%3A30%3A00Z"
     screen.open(f"/ui/runs?from={second}")

@@ -158,7 +158,8 @@ async def test_documented_commands_run(manual: Manual, tmp_path: Path, sink: Sin
         assert ["ops@example.com"] in mail.recipients
 
 
-@pytest.mark.parametrize("manual", [CURRENT, *long_cases(PROMISED)], ids=str)
+@pytest.mark.long
+@pytest.mark.parametrize("manual", [CURRENT, PROMISED], ids=str)
 async def test_documented_async_completion_completes_the_attempt(tmp_path: Path, manual: Manual) -> None:
     """The node does not require tokens, so any completion token works."""
     sink = Sink()

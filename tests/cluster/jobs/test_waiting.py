@@ -1,10 +1,13 @@
-"""Runs wait for a machine, their jitter or a resume on three real members, and none of them is lost."""
+"""Runs wait for a machine, their jitter or a resume on a real node, and none of them is lost."""
 
 import asyncio
 import time
+from collections.abc import AsyncIterator
 from datetime import datetime
 from pathlib import Path
 from uuid import uuid4
+
+import pytest
 
 from bench.harness.api import Api, Json
 from node.launcher.cluster import LocalCluster
@@ -14,6 +17,12 @@ from tests.support.cluster.sink import RecordedRequest, Sink
 JITTERED_JOBS = 2000
 BATCH_JOBS = 500
 TICK_IN_S = 5
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
+    async with LocalCluster(tmp_path, size=1) as started:
+        yield started
 
 
 def daily_from(first_s: float) -> Json:
@@ -59,6 +68,7 @@ async def create_jittered_jobs(api: Api, count: int) -> dict[str, str]:
     return next_runs
 
 
+@pytest.mark.long(repeat=True)
 async def test_a_run_uses_nothing_while_it_waits_for_its_jitter(api: Api, sink: Sink) -> None:
     await api.call("PUT", "/v1/teams/default", json={"max_concurrent": 10})
     next_runs: dict[str, str] = {}

@@ -14,6 +14,7 @@ from tests.support.executor.image_registry import ImageRegistry, image_registry
 from tests.support.executor.in_process import InProcessExecutor
 from tests.support.executor.outputs import RecordedOutput
 from tests.support.executor.timeouts import SupervisorClock
+from tests.support.marks import long_cases
 from tests.support.ports import free_port
 
 pytestmark = pytest.mark.slow
@@ -58,7 +59,7 @@ async def test_pull_never_requires_a_local_image(
     assert registry.pulls == 0
 
 
-@pytest.mark.parametrize("image", ["report:2", "nothing:1"])
+@pytest.mark.parametrize("image", ["report:2", *long_cases("nothing:1")])
 async def test_unknown_image_makes_the_attempt_unsent(
     container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput, image: str
 ) -> None:
@@ -78,7 +79,7 @@ async def test_pull_is_limited_by_the_attempt_timeout(
     assert f"pulling its image {registry.host}/slow:1" in (outcome.detail or "")
 
 
-@pytest.mark.parametrize("status", [401, 403, 429, 503])
+@pytest.mark.parametrize("status", [401, 503, *long_cases(403, 429)])
 async def test_attempt_is_unsent_until_the_registry_serves_the_image(
     container: InProcessExecutor, registry: ImageRegistry, output: RecordedOutput, status: int
 ) -> None:
