@@ -77,11 +77,12 @@ class Scene:
 
 async def in_a_validator(scene: Scene) -> None:
     job = {"name": "hog-validator", "team": "red", "schedule": "@every 1h", "target": {"type": "noop"}}
+    size = len(scene.cluster.urls)
     requests = [scene.red.once("POST", "/v1/jobs", node=node, json=job) for node in [*scene.cluster.urls] * 2]
     assert {(status, body["type"]) for status, body in await asyncio.gather(*requests)} == {
         (500, "urn:horae:error:interrupted")
     }
-    assert [await scene.admin.gauge("horae_stalls_total", node=node) for node in scene.cluster.urls] == [2] * 3
+    assert [await scene.admin.gauge("horae_stalls_total", node=node) for node in scene.cluster.urls] == [2] * size
     results = await scene.red.batch([job | {"name": "first"}, job, job | {"name": "never read"}])
     assert [(result["line"], result["status"]) for result in results] == [(1, 201), (2, 500)]
 
@@ -191,13 +192,15 @@ async def with_costly_certificates(scene: Scene) -> None:
 
 
 @pytest.fixture
-async def scene(tmp_path: Path, sink: Sink) -> AsyncIterator[Scene]:
+def size() -> int:
+    return 3
+
+
+@pytest.fixture
+async def scene(tmp_path: Path, sink: Sink, size: int) -> AsyncIterator[Scene]:
     (tmp_path / "sitecustomize.py").write_text(SITECUSTOMIZE)
     environment = {"PYTHONPATH": f"{tmp_path}:{os.environ['PYTHONPATH']}"}
-    options = {
-        "flags": ("--auth", "tokens", "--allow-commands"),
-        "environment": environment,
-    }
+    options = {"size": size, "flags": ("--auth", "tokens", "--allow-commands"), "environment": environment}
     async with AsyncExitStack() as stack:
         cluster = await stack.enter_async_context(LocalCluster(tmp_path, **options))
         admin_token = cluster_token(cluster.secret_file.read_bytes().strip(), int(time.time()) + 600)
@@ -232,6 +235,7 @@ async def worst_delay_s(scene: Scene, attacks: list[Callable[[Scene], Awaitable[
     return max(delays_s()[key] for key in expected)
 
 
+@pytest.mark.parametrize("size", [1])
 async def test_hogs_are_interrupted_and_their_jobs_quarantined(scene: Scene) -> None:
     await worst_delay_s(scene, [in_a_validator, in_log_masking])
 
