@@ -15,7 +15,7 @@ from tests.support.browser.screen import Screen
 
 FLAGS = ("--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars")
 ONLY_LOOPBACK = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"
-"""Stops Chromium's own background requests. The rules also apply to IP addresses."""
+"""Stops background requests. Chromium still connects a UDP socket to find its IPv6 route, which sends nothing."""
 
 
 @pytest.fixture(scope="session")
