@@ -22,7 +22,6 @@ from chaos.history.queries import (
     acknowledged,
     claims_of,
     first_deliveries,
-    first_tries,
     latest_state,
     leased_claims,
     pulled_claims,
@@ -30,7 +29,7 @@ from chaos.history.queries import (
 )
 from chaos.history.windows import is_preempted_start, outlasts
 from chaos.model.retention import Retention
-from statemachine.model.records import Run, RunKind, RunState
+from statemachine.model.records import Run, RunState
 
 CHANGES = ("pause", "resume", "update")
 
@@ -101,19 +100,6 @@ def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
             yield Violation("effective-changes", message)
 
 
-def paused_jobs_start_no_ticks(history: History) -> Iterator[Violation]:
-    """Check that no scheduled run starts between an effective pause and the next change request."""
-    runs, pulled = latest_state(history).runs, pulled_claims(history)
-    for change, call in _calls_after_changes(history, first_tries(with_pulls_as_calls(history))):
-        run = runs.get(call.run_id)
-        if change.kind != "pause" or run is None or run.kind is not RunKind.SCHEDULED:
-            continue
-        pull = pulled.get((call.run_id, call.token))  # Its time is uncertain, but its version is not.
-        if (pull or call).at_s < _next_change_s(history, change) or (pull and pull.job_version == change.version):
-            message = f"run {run.run_id} started at {call.at_s:.3f}, after its job was paused at {change.ended_s:.3f}"
-            yield Violation("effective-changes", message)
-
-
 def paused_cluster_starts_nothing(history: History) -> Iterator[Violation]:
     """Check that no attempt starts between an effective pause of the cluster and the next request to resume it."""
     resumes_s = [op.invoked_s for op in history.operations if op.kind == "resume_cluster"]
@@ -147,12 +133,6 @@ def _calls_after_changes(history: History, calls: Iterable[TargetCall]) -> Itera
             for call in effects[change.subject]:
                 if call.at_s > change.ended_s:
                     yield change, call
-
-
-def _next_change_s(history: History, change: Operation) -> float:
-    """Return the time at which the next change to the job was requested, whatever its result."""
-    requested = (op for op in history.operations if op.subject == change.subject and op.kind in CHANGES)
-    return min((op.invoked_s for op in requested if op.invoked_s > change.invoked_s), default=float("inf"))
 
 
 def redriven_runs_are_dispatched(history: History) -> Iterator[Violation]:

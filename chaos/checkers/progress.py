@@ -100,8 +100,7 @@ def _in_progress(obstacles: Obstacles, life: Lifetime, attempt: Attempt) -> Peri
 def runs_start_in_order(history: History) -> Iterator[Violation]:
     """Check that no run overtakes one that waits for the same limits and has a higher priority, or was due earlier.
 
-    A tick that has given way stays in line until its job's next run is taken. The ticks of a job that queues them
-    must also reach their target in order.
+    A tick that has given way stays in line until its job's next run is taken.
     """
     obstacles = Obstacles(history)
     queues = defaultdict(list)
@@ -132,9 +131,7 @@ def _overtakers(obstacles: Obstacles, life: Lifetime, queue: list[Lifetime]) -> 
         if first.claim.at_s in obstacles.conditions.disturbed:
             continue
         is_early = first.start_s > first.claim.at_s and other.job.group is None  # Such a claim needs no free slot.
-        if other.job is life.job and _is_serial(obstacles, life) and other.is_tick and other.due_s > life.due_s:
-            yield other
-        elif first.claim.at_s in in_line and not is_early:
+        if first.claim.at_s in in_line and not is_early:
             slack_s = IDLE_S + lag_s(history, first.claim.at_s)
             before = during(first.claim.at_s - slack_s, first.claim.at_s)
             until_claimed = before | during(first.claim.at_s, first.claim.at_s + JITTER_S)  # An edit can cause a claim.
@@ -150,12 +147,6 @@ def _left_line_s(obstacles: Obstacles, life: Lifetime) -> float:
     claims_s = [attempt.claim.at_s for one in later for attempt in one.attempts]
     ends_s = [one.end_s for one in later if not one.has_given_way]
     return min((at_s for at_s in (*claims_s, *ends_s) if at_s >= life.end_s), default=life.end_s)
-
-
-def _is_serial(obstacles: Obstacles, life: Lifetime) -> bool:
-    """Return whether the later ticks of the job must wait for this run."""
-    is_queued = obstacles.limit_of(life) == 1 and life.job.overlap_policy == "queue_all"
-    return is_queued and life.is_tick and not life.has_ended_uncalled
 
 
 def _goes_first(obstacles: Obstacles, life: Lifetime, other: Lifetime, period: Periods, slack_s: float) -> bool:

@@ -159,10 +159,6 @@ def _backfills(history: History) -> int:
     return sum(len(state.backfills) for state in history.states)
 
 
-def _catch_up_runs(history: History) -> int:
-    return sum(run.catch_up for state in history.states for run in state.runs.values())
-
-
 def _calls(history: History) -> int:
     return len(history.calls)
 
@@ -238,19 +234,16 @@ CHECKS: tuple[Check, ...] = (
     Check("durability", jobs.calendars_are_durable, _operations("calendar"), "calendar updates"),
     Check("durability", jobs.completed_jobs_auto_delete, _entries(JobAutoChanged), "automatic job changes"),
     Check("replica-agreement", convergence.replicas_agree, lambda history: len(history.states), "final states"),
-    Check("concurrency-limits", dispatch.exclusive_runs_do_not_overlap, _exclusive_runs, "exclusive runs"),
     Check("concurrency-limits", locks.unanswered_calls_keep_their_lock, _exclusive_runs, "exclusive runs"),
     Check("concurrency-limits", dispatch.calls_do_not_overlap, _exclusive_runs, "exclusive runs"),
     Check("concurrency-limits", dispatch.sessions_stay_within_capacity, _entries(Claimed), "claims"),
     Check("concurrency-limits", dispatch.teams_stay_within_quota, _entries(QuotaSet), "quotas"),
-    Check("concurrency-limits", dispatch.jobs_stay_within_max_concurrent, _entries(Claimed), "claims"),
     Check(
         "concurrency-limits",
         dispatch.quota_usage_matches_claims,
         lambda history: len(history.states),
         "final states",
     ),
-    Check("concurrency-limits", dispatch.catch_up_runs_in_order, _catch_up_runs, "catch-up runs"),
     Check("concurrency-limits", groups.groups_stay_within_max_concurrent, _group_calls, "calls in groups"),
     Check("concurrency-limits", groups.groups_stay_within_rate, _group_calls, "calls in groups"),
     Check("concurrency-limits", tasks.tasks_stay_within_max_concurrent, _pulls, "pulled runs"),
@@ -259,7 +252,6 @@ CHECKS: tuple[Check, ...] = (
     Check("effective-changes", operations.cancelled_runs_stop, _operations("cancel"), "cancels"),
     Check("effective-changes", operations.deleted_jobs_start_nothing, _operations("delete"), "deletes"),
     Check("effective-changes", operations.old_definitions_start_nothing, _operations(*operations.CHANGES), "changes"),
-    Check("effective-changes", operations.paused_jobs_start_no_ticks, _operations("pause"), "pauses"),
     Check(
         "effective-changes", operations.paused_cluster_starts_nothing, _operations("pause_cluster"), "cluster pauses"
     ),

@@ -14,7 +14,7 @@ from chaos.history.allowances import OBSERVATION_LAG_S
 from node.interface.responses import VerificationResponse
 from statemachine.model.groups import GroupSpec
 from statemachine.model.job_spec import JobRequest
-from statemachine.model.records import Backfill, Job, Run, RunState
+from statemachine.model.records import Backfill, Job, Run, RunState, WaitsFor
 from statemachine.model.targets import Target
 
 OUTAGE_STATUSES = (502, 503, 504)
@@ -276,6 +276,9 @@ class RunChanged:
     run_id: str
     state: RunState
     reason: str | None = None
+    waits_for: WaitsFor | None = None
+    """None if the run has ended. A move between the queues for a node, a group and a destination has no event."""
+    is_catching_up: bool = False
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

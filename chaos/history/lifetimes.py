@@ -1,8 +1,12 @@
 """The life of each run on the true clock: when it was due, its claims and calls, and its end."""
 
+from bisect import bisect_right
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import zip_longest
 from math import inf
+from operator import attrgetter
 
 from chaos.history.events import (
     Claimed,
@@ -17,7 +21,19 @@ from chaos.history.events import (
 )
 from chaos.history.periods import Periods, during, union
 from chaos.history.queries import Redrives, backfill_id_of, latest_state, parent_id_of
-from statemachine.model.records import FINAL_STATES, OVERDUE, UNAVAILABLE, Job, Run, RunKind, RunState
+from statemachine.model.records import FINAL_STATES, OVERDUE, UNAVAILABLE, Job, Run, RunKind, RunState, WaitsFor
+
+_NOT_LET_THROUGH = (None, WaitsFor.TIME, WaitsFor.RESUME, WaitsFor.EARLIER_RUN, WaitsFor.NODE_RUNS)
+
+
+def is_let_through(change: RunChanged | None) -> bool:
+    """Return whether a change left a run past its overlap policy and unfinished. A parent is neither."""
+    return change is not None and change.waits_for not in _NOT_LET_THROUGH
+
+
+def is_queued(change: RunChanged | None) -> bool:
+    """Return whether a change left a run in its job's queue."""
+    return change is not None and change.waits_for is WaitsFor.EARLIER_RUN
 
 
 @dataclass(kw_only=True, slots=True)
@@ -81,6 +97,8 @@ class Lifetime:
     """The node of a node run."""
     is_parent: bool = False
     attempts: list[Attempt] = field(default_factory=list)
+    changes: list[RunChanged] = field(default_factory=list)
+    """Its transitions, in the order of the log."""
     end: RunChanged | None = None
 
     @property
@@ -113,6 +131,24 @@ class Lifetime:
 
     def is_live_at(self, at_s: float) -> bool:
         return self.created_s <= at_s < self.end_s
+
+    def after(self, index: int) -> RunChanged | None:
+        """Return the last change up to a log index, or None if the run did not exist yet."""
+        count = bisect_right(self.changes, index, key=attrgetter("index"))
+        return self.changes[count - 1] if count else None
+
+    def when(self, matches: Callable[[RunChanged], bool]) -> Periods:
+        """Return the time from each matching change until the next change."""
+        steps = zip_longest(self.changes, self.changes[1:])
+        return union(during(one.at_s, after.at_s if after else self.end_s) for one, after in steps if matches(one))
+
+    @cached_property
+    def queued(self) -> Periods:
+        return self.when(is_queued)
+
+    @cached_property
+    def let_through(self) -> Periods:
+        return self.when(is_let_through)
 
     def __str__(self) -> str:
         return f"run {self.run.run_id} ({self.due_s:.3f} s)"
@@ -183,6 +219,7 @@ def lifetimes_of(history: History) -> list[Lifetime]:
         if life is None or is_redrive or was_skipped or (life.end and not is_end):
             if life is not None and life.end is None:  # The same entry ended and redrove it.
                 life.end = RunChanged(index=entry.index, at_s=entry.at_s, run_id=run.run_id, state=RunState.DEAD)
+                life.changes.append(life.end)
             parent_id = parent_ids.get(run.run_id, run.run_id)
             is_redrive |= parent_id != run.run_id and parent_id in current and current[parent_id].is_redrive
             is_tick = state.runs.get(parent_id, run).kind is RunKind.SCHEDULED and not is_redrive
@@ -204,8 +241,9 @@ def lifetimes_of(history: History) -> list[Lifetime]:
             lifetimes.append(life)
         if isinstance(entry, Claimed):
             life.attempts.append(attempts[entry.run_id, entry.token])
-        elif isinstance(entry, RunChanged) and is_end:
-            life.end = entry
+        elif isinstance(entry, RunChanged):
+            life.changes.append(entry)
+            life.end = entry if is_end else None
     for life in current.values():  # Events are only hints, so the stored record has the last word.
         run = life.run
         at_s = life.end_s if life.end else _seconds(history, run.finished_ms or 0)

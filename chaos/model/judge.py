@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from chaos.history.events import History, Violation
-from chaos.model import backoff, limits, missed, overdue, overlap, placement, records, retention, skips
+from chaos.model import backoff, limits, missed, overdue, overlap, placement, queue, records, retention, skips
 from chaos.model.job import Job, Model
 
 Rule = Callable[[Job], Iterator[str]]
@@ -18,7 +18,9 @@ RULES: dict[Rule, str] = {
     limits.excluded_ticks_do_not_run: "no-silent-skips",
     limits.max_runs_is_not_exceeded: "no-silent-skips",
     skips.dropped_runs_have_a_cause: "no-silent-skips",
-    overlap.runs_stay_within_the_limit: "concurrency-limits",
+    queue.queued_runs_have_a_cause: "start-delay",
+    queue.queued_runs_keep_their_order: "start-delay",
+    queue.runs_stay_within_the_limit: "concurrency-limits",
     overlap.overlapping_ticks_are_skipped: "concurrency-limits",
     overlap.overlapped_calls_are_replaced: "concurrency-limits",
     overlap.a_key_runs_once_at_a_time: "concurrency-limits",

@@ -114,15 +114,20 @@ def missed_ticks_catch_up_in_order(job: Job) -> Iterator[str]:
 
 
 def paused_jobs_start_no_ticks(job: Job) -> Iterator[str]:
-    """Rule: "A pause holds a job's ticks and their unstarted runs." Its nodes need a step to give them back."""
-    for life in job.runs:
-        attempt = next((one for one in life.attempts if one.call or one.report), None)
-        if not life.is_tick or attempt is None or attempt.call is None:
-            continue
-        for pause in job.timeline.pauses:
-            is_paused = pause.start.latest_s + job.step_s < life.start_s < pause.end.earliest_s
-            if is_paused and not during(pause.start.earliest_s, life.start_s) & job.disturbed:
-                yield f"{life} started at {life.start_s:.3f} s, while its job was paused"
+    """A pause holds a job's ticks and their unstarted runs. Nodes need a step to give back what they have claimed."""
+    for life in filter(lambda one: one.is_tick, job.runs):
+        for attempt in life.attempts:
+            if all(one.state == "paused" for one in job.timeline.at_index(attempt.claim.index)):
+                yield f"{life} was claimed at {attempt.claim.at_s:.3f} s, while its job was paused"
+            elif attempt.call and _is_known_to_be_paused(job, attempt.call.at_s):
+                yield f"{life} started at {attempt.call.at_s:.3f} s, while its job was paused"
+            if attempt.is_retried or (attempt.call and attempt.report):  # Retries go on.
+                break
+
+
+def _is_known_to_be_paused(job: Job, at_s: float) -> bool:
+    pauses = (one for one in job.timeline.pauses if one.start.latest_s + job.step_s < at_s < one.end.earliest_s)
+    return any(not during(one.start.earliest_s, at_s) & job.disturbed for one in pauses)
 
 
 def _skips(definition: Definition, age_s: float, *, has_newer: bool) -> bool:

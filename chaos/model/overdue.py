@@ -1,8 +1,4 @@
-"""The rules for runs that give way to a newer tick. See "Overdue runs".
-
-The history does not say when a run left its job's queue. The earliest possible time therefore justifies a skip, and
-only the latest forbids a start.
-"""
+"""The rules for runs that give way to a newer tick. See "Overdue runs"."""
 
 from collections.abc import Iterator
 from math import inf
@@ -13,7 +9,6 @@ from chaos.history.events import Definition
 from chaos.history.lifetimes import Attempt, Lifetime
 from chaos.history.periods import during
 from chaos.model.job import Job
-from chaos.model.overlap import may_be_queued, was_queued
 from chaos.model.timeline import Version
 from chaos.model.uncertainty import Span
 
@@ -27,8 +22,8 @@ def may_have_given_way(job: Job, life: Lifetime) -> bool:
     if not life.is_tick or not graces_s:
         return False
     due_s, error_s = job.due(life).earliest_s, job.uncertainty.error_s(life.end_s)
-    left_queue_s = (during(due_s) - was_queued(job, life)).first_s - ROUNDING_S
-    if left_queue_s in job.disturbed:
+    left_queue_s = life.queued.last_s - ROUNDING_S
+    if life.queued and left_queue_s in job.disturbed:
         left_queue_s = job.uncertainty.decided(left_queue_s).earliest_s
     let_through_s = max(due_s, left_queue_s - job.uncertainty.commit_s)
     versions = job.timeline.during(min(due_s, life.end_s), ended.latest_s)
@@ -67,7 +62,7 @@ def was_overdue(job: Job, life: Lifetime, at_s: float, until_s: float) -> bool:
         return False
     if _may_be_a_redelivery(job, life):
         return False
-    held = may_be_queued(job, life) | job.timeline.may_be_inactive | during(0.0, life.created_s)
+    held = (during(0.0, life.end_s) - life.let_through) | job.timeline.may_be_inactive
     held_s = (held & during(0.0, until_s)).last_s
     version = job.timeline.during(until_s, until_s)[-1]
     edited_s = max(_grace_set(job, version).latest_s, _requeued_s(job, version))

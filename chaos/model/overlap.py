@@ -1,11 +1,14 @@
-"""The rules for a run that is due while an earlier one is unfinished. See "Overlapping runs"."""
+"""The rules for a run that is due while an earlier one is unfinished. See "Overlapping runs".
+
+These rules say which runs are skipped or replaced. Those in queue.py say which wait.
+"""
 
 from collections.abc import Iterator
 from math import inf
 
 from chaos.history.events import Definition
 from chaos.history.lifetimes import Lifetime
-from chaos.history.periods import NEVER, Periods, at_least, during, union
+from chaos.history.periods import during
 from chaos.model.job import Job
 
 QUEUE_LENGTHS = {"skip": 0, "queue_one": 1, "queue_all": 1000}
@@ -22,35 +25,6 @@ def policy_of(life: Lifetime, definition: Definition) -> str:
 def limit_of(life: Lifetime, definition: Definition) -> float:
     """Return how many of the job's runs may be let through at once."""
     return definition.max_concurrent or (inf if policy_of(life, definition) == "allow" else 1)
-
-
-def may_be_queued(job: Job, life: Lifetime) -> Periods:
-    """Return when a run may have been in its job's queue.
-
-    A run that was due and started later counts only while it was claimed, or two waiting runs could excuse each other.
-    """
-    rivals = (one for one in job.rivals(life) if one.end_s > life.due_s and one.created_s <= life.end_s)
-    active = {
-        one: one.unfinished if _went_first(job, one, life) or _passed_in_a_pause(job, one, life) else one.claimed
-        for one in rivals
-    }
-    # A run that was requested keeps its policy through an edit, and so keeps the queue behind it.
-    requested = (one for one in (life, *active) if not one.is_tick and one.created_s <= max(life.due_s, life.created_s))
-    outlasting = union(during(one.created_s, one.start_s + job.step_s) for one in requested)
-    queued = NEVER
-    for version in job.timeline.during(job.due(life).earliest_s, life.end_s):
-        in_force = during(version.start.earliest_s) & (during(0.0, version.end.latest_s) | outlasting)
-        if (limit := limit_of(life, version.definition)) < inf:
-            queued |= in_force & at_least(limit, active.values())
-        if version.definition.misfire_policy == "catch_up":  # Missed ticks run "one at a time and in order".
-            is_missed = _may_be_missed(job, life)
-            blocking = (when for one, when in active.items() if is_missed or _may_be_missed(job, one))
-            queued |= during(version.start.earliest_s) & union(blocking)
-    catching_up = (when for one, when in active.items() if _may_catch_up(job, one))
-    queued |= union(catching_up) | _behind_queued_requests(job, life)
-    if any(_was_moved_to(job, one, life) for one in active):  # It then waits for every run, as with `queue_all`.
-        queued |= union(active.values())
-    return queued - life.claimed
 
 
 def _was_moved_to(job: Job, earlier: Lifetime, life: Lifetime) -> bool:
@@ -71,25 +45,6 @@ def a_key_runs_once_at_a_time(job: Job) -> Iterator[str]:
             moved_s = job.ticks.by_time[earlier.run.due_ms].moved_s if _was_moved_to(job, earlier, life) else inf
             if moved_s < inf and _was_in_a_call(earlier, moved_s, life.start_s + job.step_s):
                 yield f"{life} started at {life.start_s:.3f} s, during the call of {earlier}"
-
-
-def _behind_queued_requests(job: Job, life: Lifetime) -> Periods:
-    """Rule: "After a resume, held runs wait their turn", even with `allow` if an earlier request asked to queue."""
-    was_held = life.is_tick and bool(during(life.due_s, life.start_s) & job.timeline.may_be_inactive)
-    if not was_held:
-        return NEVER
-    queued = (one for one in job.rivals(life) if one.override not in (None, "allow") and _went_first(job, one, life))
-    return union(during(one.created_s, one.start_s + job.step_s) for one in queued)
-
-
-def was_queued(job: Job, life: Lifetime) -> Periods:
-    """Return when earlier ticks certainly kept a run in its job's queue."""
-    limit = max(limit_of(life, one) for one in job.definitions(life, job.ended(life).latest_s))
-    arrival = during(job.due(life).earliest_s, _judged_by_s(job, life))
-    if limit == inf or arrival & (job.disturbed | job.timeline.may_be_inactive):
-        return NEVER
-    earlier = (one for one in job.peers(life) if one.is_tick and one.due_s < life.due_s)
-    return at_least(limit, (_blocked(job, one) for one in earlier))
 
 
 def unfinished_at_end(job: Job, life: Lifetime) -> list[Lifetime]:
@@ -115,22 +70,6 @@ def may_be_replaced(job: Job, life: Lifetime) -> bool:
         if _may_be_unfinished(job, one, since_s, until_s)
         for definition in job.definitions(one, until_s)
     )
-
-
-def runs_stay_within_the_limit(job: Job) -> Iterator[str]:
-    """Rule: a run is unfinished "until the cluster has its result, even while it waits", as for a retry."""
-    for life in filter(lambda one: one.is_called, job.runs):
-        rivals = (one for one in job.peers(life) if one.override != "allow")
-        ahead = [one for one in rivals if one.start_s <= life.start_s and _was_working(job, one, life.start_s)]
-        if not ahead:
-            continue
-        since_s = min(job.uncertainty.decided(one.created_s).earliest_s for one in (life, *ahead))
-        definitions = job.timeline.definitions(since_s, life.start_s)
-        # A rival with a higher limit may have passed this run after it was let through.
-        passers = [one for one in ahead if not _blocked_on_arrival(job, one, life)]
-        limit = max(limit_of(one, definition) for one in (life, *passers) for definition in definitions)
-        if len(ahead) >= limit:
-            yield f"{life} started at {life.start_s:.3f} s, while {ahead[0]} was unfinished"
 
 
 def overlapping_ticks_are_skipped(job: Job) -> Iterator[str]:
@@ -178,11 +117,6 @@ def _judged_by_s(job: Job, life: Lifetime) -> float:
     return max(job.due(life).latest_s, life.created_s) + job.step_s
 
 
-def _blocked_on_arrival(job: Job, rival: Lifetime, life: Lifetime) -> bool:
-    arrival_s = max(life.created_s, life.due_s)
-    return rival.start_s < job.due(life).earliest_s and _was_working(job, rival, arrival_s)
-
-
 def _was_stopped(life: Lifetime, from_s: float, until_s: float) -> bool:
     has_succeeded = life.end is not None and life.end.state == "succeeded"
     return not has_succeeded and not _was_in_a_call(life, from_s, until_s)
@@ -194,56 +128,5 @@ def _was_in_a_call(life: Lifetime, from_s: float, until_s: float) -> bool:
     )
 
 
-def _was_working(job: Job, life: Lifetime, at_s: float) -> bool:
-    """Return whether a run that had started certainly counted against the limit. A held run blocks nothing."""
-    seen_s = at_s + job.uncertainty.error_s(at_s)
-    if life.end_s <= seen_s:
-        return False
-    is_retrying = any(one.is_retried and one.freed_s < at_s for one in life.attempts)
-    is_in_attempt = any(one.call and one.call.at_s <= at_s and seen_s < one.freed_s for one in life.attempts)
-    return is_retrying or is_in_attempt or not during(life.start_s, at_s) & job.timeline.may_be_inactive
-
-
-def _blocked(job: Job, life: Lifetime) -> Periods:
-    since_s = max(job.due(life).latest_s, life.created_s)
-    until_s = min(life.end_s, (during(since_s) & job.timeline.may_be_inactive).first_s)
-    return during(since_s, until_s)
-
-
 def _may_be_unfinished(job: Job, life: Lifetime, from_s: float, until_s: float) -> bool:
     return max(job.due(life).earliest_s, life.created_s) <= until_s and from_s <= life.end_s
-
-
-def _may_be_missed(job: Job, life: Lifetime) -> bool:
-    grace_s = min(one.misfire_grace_s for one in job.definitions(life, life.start_s))
-    return life.is_tick and life.start_s + job.uncertainty.error_s(life.due_s) >= job.due(life).earliest_s + grace_s
-
-
-def _may_catch_up(job: Job, life: Lifetime) -> bool:
-    """A missed tick that waits under `catch_up` stays ahead of newer ticks, since an edit "drops no waiting work"."""
-    had_policy = any(one.misfire_policy == "catch_up" for one in job.definitions(life, life.start_s))
-    return had_policy and _may_be_missed(job, life)
-
-
-def _went_first(job: Job, one: Lifetime, other: Lifetime) -> bool:
-    """Return whether one run may have had its turn before another: it was due first, or it was taken first."""
-    was_requested_in_jitter = other.is_tick and not one.is_tick and one.due_s < job.due(other).latest_s
-    if one.due_s < other.due_s or was_requested_in_jitter:
-        return True
-    if not other.attempts and any(attempt.claim.at_s < other.end_s for attempt in one.attempts):
-        return True
-    if _ended_before_claim(one, other) or _ended_before_claim(other, one):
-        return _ended_before_claim(one, other)
-    return (one.start_s, one.due_s, one.run.run_id) < (other.start_s, other.due_s, other.run.run_id)
-
-
-def _passed_in_a_pause(job: Job, one: Lifetime, tick: Lifetime) -> bool:
-    """Rule: held runs "block nothing meanwhile", and "wait their turn" after the resume, even if they were refused."""
-    may_pass = tick.is_tick and not one.is_tick and one.is_called
-    return may_pass and bool(during(one.created_s, one.start_s + job.step_s) & job.timeline.may_be_inactive)
-
-
-def _ended_before_claim(one: Lifetime, other: Lifetime) -> bool:
-    """Compare two times from the log. A live test sees the log late, so a call can seem to precede what allowed it."""
-    claim_s = next((attempt.claim.at_s for attempt in other.attempts if attempt.call), -inf)
-    return one.has_ended_uncalled and one.end_s <= claim_s

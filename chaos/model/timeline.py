@@ -65,6 +65,11 @@ class Timeline:
     def definitions(self, from_s: float, until_s: float) -> list[Definition]:
         return [version.definition for version in self.during(min(from_s, until_s), until_s)]
 
+    def at_index(self, index: int) -> list[Version]:
+        """Return the version before a log entry, and any that the entry made."""
+        earlier = [one for one in self.versions if one.change.index < index]
+        return earlier[-1:] + [one for one in self.versions if one.change.index == index]
+
     def stretches(self, key: Callable[[Version], object]) -> list[list[Version]]:
         """Split the versions wherever `key` changes."""
         return [list(versions) for _, versions in groupby(self.versions, key)]

@@ -8,7 +8,6 @@ from chaos.history.lifetimes import Lifetime
 from chaos.history.periods import ALWAYS, NEVER, Periods, during, union
 from chaos.model.job import Job
 from chaos.model.limits import may_be_beyond_max_runs
-from chaos.model.overlap import may_be_queued
 from chaos.model.ticks import Tick
 
 
@@ -27,13 +26,13 @@ def may_be_delayed(job: Job, tick: Tick) -> Periods:
 
 def may_be_held(job: Job, life: Lifetime) -> Periods:
     """Return when a run may have been unable to compete with the runs of other jobs."""
-    held = job.disturbed | may_be_queued(job, life)
+    held = job.disturbed | life.queued
     if life.is_tick:
         held |= during(0.0, job.due(life).latest_s)
     if job.belongs_to_a_tick(life):  # "A pause holds a job's ticks and their unstarted runs", redriven or not.
         held |= job.timeline.may_be_inactive
-    if life.node is not None:  # Its parent may have been an ordinary run, in an attempt, when an edit set `all_nodes`.
-        held |= union(one.claimed for one in job.lives if one.run.run_id == life.parent_id)
+    if life.node is not None:  # Its parent may have been an ordinary run, queued or in an attempt, until an edit.
+        held |= union(one.queued | one.claimed for one in job.lives if one.run.run_id == life.parent_id)
     if tick := job.tick_of(life):
         held |= may_be_unfired(job, tick) & during(0.0, life.created_s)
     return held

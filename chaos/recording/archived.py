@@ -15,6 +15,7 @@ from statemachine.model.records import Run, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_command, decode_reply
 from statemachine.queries.read_view import ReadView
+lazy from node.archive.parquet.files import read_runs
 
 TAGS = (b"archive_runs", b"change_history_files")
 
@@ -59,8 +60,6 @@ def archived_runs(view: ReadView, folders: Sequence[ArchiveFolder]) -> dict[str,
     """Return the newest copy of each run in the listed files. Each is read from the first folder that has it intact."""
     runs: list[Run] = []
     for file in view.history_files():
-        from node.archive.parquet.files import read_runs
-
         folder = next((folder for folder in folders if folder.is_intact(file)), None)
         runs += () if folder is None else read_runs(folder.path_of(file))
     return {run.run_id: run for run in sorted(runs, key=lambda run: run.retries)}

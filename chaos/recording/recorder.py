@@ -45,7 +45,7 @@ from chaos.history.events import (
 from chaos.recording.archived import ArchiveRecorder, tagged_commands, view_of
 from raftlog.base.interface import Applied, Event, Proposal
 from statemachine.machine import Machine
-from statemachine.model.records import Job, Run, RunState
+from statemachine.model.records import FINAL_STATES, Job, Run, RunState, WaitsFor
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import Undecodable, decode_command, decode_event, decode_reply
@@ -166,7 +166,7 @@ class TruthLog:
             self.truth.extend(_of_command(index, self._now(), command, decode_reply(reply), token_id))
         changed = set(commanded)
         for event in applied.events:
-            for entry in _of_event(index, self._now(), event, commanded):
+            for entry in _of_event(index, self._now(), event, commanded, after):
                 self.truth.append(entry)
                 if isinstance(entry, Claimed):
                     self.on_claimed(entry)
@@ -379,7 +379,7 @@ def _assigned(index: int, command: c.AssignBuckets, reply: c.AssignReply) -> Seq
     return [BucketsAssigned(index=index, node=node, count=count) for node, count in sorted(assigned.items())]
 
 
-def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Sequence[Truth]:
+def _of_event(index: int, at_s: float, event: Event, commanded: set[str], after: StateAfter) -> Sequence[Truth]:
     """Convert a state machine event to history events.
 
     `commanded` holds the IDs of the jobs that commands in the same entry changed. Changes to other jobs are recorded as
@@ -408,10 +408,22 @@ def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Seq
                 )
             ]
         case ev.RunsChanged(changes=changes):
-            return [
-                RunChanged(index=index, at_s=at_s, run_id=one.run_id, state=one.state, reason=one.reason)
-                for one in changes
-            ]
+            view = after()
+            return [_run_changed(index, at_s, one, view) for one in changes]
         case ev.SessionEnded(node=node, incarnation=incarnation):
             return [SessionEnded(index=index, at_s=at_s, node=node, incarnation=incarnation)]
     return ()
+
+
+def _run_changed(index: int, at_s: float, change: ev.RunChange, view: ReadView) -> RunChanged:
+    """Add what the run waits for, which only its record tells."""
+    run = None if change.state in FINAL_STATES else view.run(change.run_id)
+    return RunChanged(
+        index=index,
+        at_s=at_s,
+        run_id=change.run_id,
+        state=change.state,
+        reason=change.reason,
+        waits_for=run.waits_for if run and isinstance(run.waits_for, WaitsFor) else None,
+        is_catching_up=run is not None and run.catch_up,
+    )

@@ -18,7 +18,6 @@ from chaos.history.periods import during
 from chaos.model import backoff
 from chaos.model import job as policies
 from chaos.model.overdue import may_have_given_way
-from chaos.model.overlap import may_be_queued
 from chaos.model.waiting import may_be_held
 from node.base.clock import unix_ms
 
@@ -251,7 +250,7 @@ class _Runs:
         recent_ms = self.model.end_ms - 2 * PROMPT_MS
         life = self.lives[run["run_id"]]
         is_retry = any(one.call and one.report and not (one.is_refused or one.is_lost) for one in life.attempts[-1:])
-        held = may_be_queued(self.judged, life) if is_retry else may_be_held(self.judged, life)
+        held = life.queued if is_retry else may_be_held(self.judged, life)
         if held & during(seconds(recent_ms), seconds(self.model.end_ms)):
             return True
         times = [unix_ms(run[name]) for name in ("release_at", "retry_at", "lease_until") if name in run]

@@ -12,7 +12,6 @@ from chaos.checkers.operations import (
     no_unrequested_redrives,
     old_definitions_start_nothing,
     paused_cluster_starts_nothing,
-    paused_jobs_start_no_ticks,
     redriven_runs_are_dispatched,
     redrives_are_durable,
 )
@@ -157,18 +156,6 @@ INVALID: list[InvalidCase] = [
     ("earlier definition, on another node", old_definitions_start_nothing, after_refused_connection(), "of version 1"),
     ("earlier definition, then redelivered", old_definitions_start_nothing, REDELIVERED, "of version 1"),
     (
-        "tick of a paused job",
-        paused_jobs_start_no_ticks,
-        changed(PAUSE, RESUME, runs=(NEW,), starts_s=(6.0,)),
-        NEW.run_id,
-    ),
-    (
-        "tick of a job that is never resumed",
-        paused_jobs_start_no_ticks,
-        changed(PAUSE, runs=(NEW,), starts_s=(9.0,)),
-        NEW.run_id,
-    ),
-    (
         "dead again without an attempt",
         redriven_runs_are_dispatched,
         redriven(FIRST_CLAIM, REDRIVE, final=DEAD_AGAIN),
@@ -277,8 +264,6 @@ VALID: list[ValidCase] = [
         old_definitions_start_nothing,
         changed(replace(UPDATE, result="info", version=None), runs=(OLD,), starts_s=(5.1,)),
     ),
-    ("tick after a resume", paused_jobs_start_no_ticks, changed(PAUSE, RESUME, runs=(NEW,), starts_s=(7.5,))),
-    ("manual run of a paused job", paused_jobs_start_no_ticks, changed(PAUSE, runs=(MANUAL,), starts_s=(6.0,))),
     ("redriven as a later attempt", redriven_runs_are_dispatched, redriven(FIRST_CLAIM, REDRIVE, SECOND_CLAIM)),
     (
         "redriven with the number of an attempt that never ran",
@@ -328,10 +313,7 @@ def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
 
 
-@pytest.mark.parametrize(
-    ("kind", "checker"), [("pause", paused_jobs_start_no_ticks), ("delete", deleted_jobs_start_nothing)]
-)
-def test_first_delivery_counts_whatever_its_attempt_number(kind: str, checker: Checker) -> None:
-    change = replace(operation(kind, JOB), ended_s=9.5, effective=True)
-    assert any(checker(replace(dead_run_history("unstarted called"), operations=[change])))
-    assert not any(checker(replace(dead_run_history("failed called"), operations=[change])))
+def test_first_delivery_counts_whatever_its_attempt_number() -> None:
+    change = replace(operation("delete", JOB), ended_s=9.5, effective=True)
+    assert any(deleted_jobs_start_nothing(replace(dead_run_history("unstarted called"), operations=[change])))
+    assert not any(deleted_jobs_start_nothing(replace(dead_run_history("failed called"), operations=[change])))

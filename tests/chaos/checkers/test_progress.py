@@ -133,13 +133,7 @@ def overtaken(due_s: float, start_s: float, priority: int = 5, **fields: Any) ->
 def after_unused_lock(claim_s: float) -> History:
     """Return a history in which a run that was never called frees its lock at 50 s, and the log is seen 0.1 s late."""
     timeline = due(overlap_policy="queue_all").claim(10).fault("kill-all", 10.5, 20).becomes("skipped", 50)
-    return timeline.due(11).claim(claim_s).call(claim_s - 0.1, claim_s).becomes("succeeded", claim_s).history()
-
-
-def beside_unused_lock(start_s: float) -> History:
-    """Return a history with two places: a run that was never called keeps one, and another run frees one at 40 s."""
-    timeline = due(max_concurrent=2).claim(10).fault("kill-all", 10.5, 20).becomes("skipped", 50)
-    return timeline.due(11).runs(25, 15).due(12).runs(start_s).history()
+    return timeline.queued(11, 50).claim(claim_s).call(claim_s - 0.1, claim_s).becomes("succeeded", claim_s).history()
 
 
 def recovered(late: float) -> History:
@@ -160,16 +154,11 @@ EDGES = [
         15,
     ),
     Edge("lock of a run without a call", "", due_runs_make_progress, after_unused_lock, 52.1, 0.02),
-    Edge("place of a run without a call", "", due_runs_make_progress, beside_unused_lock, 42, 0.02),
     starts_by("nothing in the way", 12, due, "IDLE_S"),
     starts_by("jitter", 12 + stable_jitter_ms("a", 3.0) / 1000, lambda: due(jitter_s=3.0, schedule="@every 10s")),
     starts_by("fault", 32, lambda: due().fault("partition", 9, 20), "RECOVERED_S"),
     starts_by("pause", 22, lambda: due().request("pause", 9).request("resume", 20)),
-    starts_by("overlap", 22, lambda: behind(1, overlap_policy="queue_all")),
-    starts_by("job below its limit", 12, lambda: behind(1, max_concurrent=2)),
-    starts_by(
-        "catch-up", 22, lambda: Timeline(misfire_policy="catch_up", misfire_grace_s=1.0).due(9).runs(10, 10).due(10)
-    ),
+    starts_by("overlap", 22, lambda: due(overlap_policy="queue_all").runs(10, 10).queued(10, 20)),
     starts_by("full group", 22, lambda: behind(4, group="g").group(max_concurrent=4)),
     starts_by("group with room", 12, lambda: behind(3, group="g").group(max_concurrent=4)),
     starts_by("group's rate", 16, lambda: behind(1, group="g").group(max_per_s=0.25)),
@@ -249,12 +238,6 @@ INVALID: list[InvalidCase] = [
         due_runs_make_progress,
         behind(1, overlap_policy="queue_all").claim(10).call(20, 20).becomes("succeeded", 20).history(),
         "a1",
-    ),
-    (
-        "queue out of order",
-        runs_start_in_order,
-        due(overlap_policy="queue_all").runs(21).due(11).runs(20).history(),
-        "ahead of a0",
     ),
     ("place of an overdue tick lost", runs_start_in_order, after_giving_way(90, 95), "ahead of a0"),
     ("wrong node", runs_start_on_matching_nodes, due(run_on=N2).runs(10).history(), "placement"),

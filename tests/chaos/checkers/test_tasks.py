@@ -9,7 +9,6 @@ from chaos.checkers.dispatch import calls_do_not_overlap
 from chaos.checkers.operations import (
     deleted_jobs_start_nothing,
     paused_cluster_starts_nothing,
-    paused_jobs_start_no_ticks,
 )
 from chaos.checkers.tasks import repeated_tasks_have_a_cause, tasks_stay_within_max_concurrent
 from chaos.checkers.verdict import Checker
@@ -58,30 +57,17 @@ def test_valid_histories_pass() -> None:
     assert not list(deleted_jobs_start_nothing(history(operations=[replace(DELETE, ended_s=3.5)])))
 
 
-@pytest.mark.parametrize(
-    ("scope", "observed_s", "version", "is_valid"),
-    [
-        ("", 2.7, 1, True),
-        ("", 6.9, 2, False),
-        ("", 7.7, 2, False),
-        ("", 7.7, 3, True),
-        ("_cluster", 2.7, 1, True),
-        ("_cluster", 6.9, 1, False),
-        ("_cluster", 7.7, 1, True),
-    ],
-)
-def test_a_pull_that_is_observed_late_may_lie_on_either_side_of_a_pause(
-    scope: str, observed_s: float, version: int, is_valid: bool
-) -> None:
+@pytest.mark.parametrize(("observed_s", "is_valid"), [(2.7, True), (6.9, False), (7.7, True)])
+def test_a_pull_that_is_observed_late_may_lie_on_either_side_of_a_pause(observed_s: float, is_valid: bool) -> None:
     seen = replace(
         GOOD,
         metadata=LIVE,
-        operations=[change_op(f"pause{scope}", 1.0, 2.0), change_op(f"resume{scope}", 7.0, 7.6, version=3)],
-        truth=[claimed(2, at_s=observed_s, job_version=version, is_pulled=True)],
+        operations=[change_op("pause_cluster", 1.0, 2.0), change_op("resume_cluster", 7.0, 7.6, version=3)],
+        truth=[claimed(2, at_s=observed_s, is_pulled=True)],
         calls=[],
         states=[state([run(2)])],
     )
-    assert (not [*paused_jobs_start_no_ticks(seen), *paused_cluster_starts_nothing(seen)]) is is_valid
+    assert any(paused_cluster_starts_nothing(seen)) is not is_valid
 
 
 def taken_again(early_s: float, **changes: Any) -> History:

@@ -7,7 +7,7 @@ import pytest
 
 from chaos.history.events import CalendarSet, ClusterPaused, JobAutoChanged, Redriven
 from chaos.model import skips
-from statemachine.model.records import OVERDUE, RunKind
+from statemachine.model.records import OVERDUE, RunKind, WaitsFor
 from tests.support.chaos.cases import at_ms
 from tests.support.chaos.timelines import Timeline
 from tests.support.chaos.verdicts import at_least, breaches
@@ -48,12 +48,17 @@ def overlapped(policy: str, until_s: float = 15, **fields: Any) -> Timeline:
     return skipped("overlap: a1", 10, overlap_policy=policy, **fields).due(5).runs(5, until_s - 5)
 
 
+def gave_way_after_turn(turn_s: float) -> Timeline:
+    return Timeline(overlap_policy="queue_one").queued(10, turn_s).becomes("skipped", 80, OVERDUE)
+
+
 def behind_a_manual_run(*, is_paused: bool) -> Timeline:
     """A refused tick waits, and a manual run starts at 20 s. A newer tick is then skipped for the waiting one."""
     timeline = Timeline(overlap_policy="queue_one", max_retries=1).due(10).claim(10).call(10, 11, "failed", status=429)
     timeline.becomes("queued", 11)
     if is_paused:
-        timeline.request("pause", 15).request("resume", 25, value="now")
+        timeline.request("pause", 15).becomes("queued", 15, waits_for=WaitsFor.RESUME)
+        timeline.request("resume", 25, value="now").becomes("queued", 25, waits_for=WaitsFor.EARLIER_RUN)
     timeline.due(20, created_s=20, kind=RunKind.MANUAL).claim(20).call(20, 21, "failed", status=500)
     return timeline.becomes("retrying", 21).due(90).becomes("skipped", 90, "overlap: a0")
 
@@ -77,7 +82,7 @@ EDGES = [
         "grace after a turn",
         RULE,
         74.99,
-        lambda s: skipped(OVERDUE, overlap_policy="queue_one").due(5).runs(5, 10).due(s),
+        lambda s: gave_way_after_turn(15).due(s),
     ),
     at_least("overlap", RULE, 8.495, lambda s: overlapped("skip", s)),
     at_least("delete", RULE, 19.995, lambda s: skipped("superseded", s).request("delete", 20)),
@@ -120,6 +125,7 @@ WITHOUT_CAUSE = {
     "misfire in a target outage": skipped("misfire").fault(*DOWN),
     "misfire without a node": skipped("misfire", run_on={"host": "n9"}),
     "misfire behind a newer tick": skipped("misfire").due(75).fault(*DOWN),
+    "grace counted in the queue": gave_way_after_turn(30).due(75),
     "newest tick is overdue": skipped(OVERDUE).fault("kill-all", 5, 79),
     "overdue with catch_up": skipped(OVERDUE, misfire_policy="catch_up").due(75),
     "overdue with queue_all": skipped(OVERDUE, overlap_policy="queue_all").due(75),
@@ -167,11 +173,7 @@ WITH_CAUSE = {
     "beyond the misfire window": skipped("misfire", misfire_policy="catch_up", misfire_window_s=65.0).fault(
         "kill-all", 5, 79
     ),
-    "overlap policy delayed by a fault": skipped(OVERDUE, overlap_policy="queue_one")
-    .due(5)
-    .runs(5, 70)
-    .due(75)
-    .fault("kill-all", 9, 74),
+    "turn that a fault has delayed": gave_way_after_turn(30).due(75).fault("kill-all", 9, 29),
     "overdue after a rate limit": answered(429).becomes("skipped", 80, OVERDUE).due(75),
     "overlap with a run within its grace": Timeline(overlap_policy="skip")
     .due(10)

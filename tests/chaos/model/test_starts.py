@@ -6,7 +6,6 @@ import pytest
 
 from chaos.history.events import ClusterPaused, History, Redriven
 from chaos.model import missed, overdue, overlap
-from chaos.model.job import Model
 from chaos.model.judge import Rule
 from statemachine.model.records import OVERDUE, RunKind
 from tests.support.chaos.cases import at_ms
@@ -15,7 +14,7 @@ from tests.support.chaos.verdicts import at_most, breaches
 
 DISPLACED, MISSED = overdue.displaced_runs_do_not_start, missed.missed_ticks_follow_their_policy
 IN_ORDER, PAUSED = missed.missed_ticks_catch_up_in_order, missed.paused_jobs_start_no_ticks
-LIMIT, REPLACED = overlap.runs_stay_within_the_limit, overlap.overlapped_calls_are_replaced
+REPLACED = overlap.overlapped_calls_are_replaced
 
 
 def waiting(**fields: Any) -> Timeline:
@@ -88,9 +87,8 @@ BROKEN: dict[str, tuple[Rule, Timeline | History]] = {
     "missed ticks out of order": (IN_ORDER, catching_up(42, 40)),
     "two missed ticks at once": (IN_ORDER, catching_up(40, 40.5)),
     "newer tick overtakes": (IN_ORDER, catching_up(40, 50).due(45).runs(45)),
-    "two calls at once": (LIMIT, waiting(overlap_policy="queue_all").runs(10, 5).due(12).runs(12)),
-    "call during a backoff": (LIMIT, answered(500, "retrying", overlap_policy="queue_all").runs(20).due(12).runs(12)),
-    "above max_concurrent": (LIMIT, waiting(max_concurrent=2).runs(10, 5).due(11).runs(11, 5).due(12).runs(12)),
+    "claimed in a pause": (PAUSED, waiting().request("pause", 9).runs(10)),
+    "redelivered in a pause": (PAUSED, waiting().claim(8).fault("kill", 8, 20).request("pause", 9).runs(19)),
     "queued instead of skipped": (
         overlap.overlapping_ticks_are_skipped,
         waiting(overlap_policy="skip").runs(10, 5).due(12).runs(15),
@@ -114,7 +112,7 @@ KEPT: dict[str, tuple[Rule, Timeline | History]] = {
         Timeline(overlap_policy="queue_one")
         .due(5, 5, kind=RunKind.MANUAL)
         .runs(300)
-        .due(10)
+        .queued(10)
         .becomes("skipped", 200, "deadline")
         .due(75),
     ),
@@ -129,16 +127,9 @@ KEPT: dict[str, tuple[Rule, Timeline | History]] = {
     ),
     "one-off job after a plain resume": (MISSED, after_pause("now", run_at_ms=at_ms(10), misfire_policy="run_once")),
     "missed ticks in order": (IN_ORDER, catching_up(40, 41).due(41).runs(42)),
+    "claimed with a resume": (PAUSED, waiting().request("pause", 9).request("resume", 12).runs(12)),
+    "manual run in a pause": (PAUSED, Timeline().request("pause", 9).due(10, 10, kind=RunKind.MANUAL).runs(10)),
     "retry in a pause": (PAUSED, answered(500, "retrying").request("pause", 12).runs(20)),
-    "refused run is held in the same millisecond": (
-        LIMIT,
-        answered(429, "queued", max_concurrent=1)
-        .request("pause", 10.5)
-        .due(10.6, 10.6, kind=RunKind.MANUAL)
-        .runs(10.9995),
-    ),
-    "within max_concurrent": (LIMIT, waiting(max_concurrent=2).runs(10, 5).due(12).runs(12)),
-    "limit set by an edit": (LIMIT, waiting().runs(10, 5).due(11).edit(12, overlap_policy="skip").runs(13)),
 }
 EDGES = [
     at_most("start after the grace", DISPLACED, 70, lambda s: taken(waiting(), newer_s=s)),
@@ -149,11 +140,11 @@ EDGES = [
         "start after a turn",
         DISPLACED,
         75.005,
-        lambda s: taken(Timeline(overlap_policy="queue_one").due(5).runs(5, 10).due(10), newer_s=s),
+        lambda s: taken(Timeline(overlap_policy="queue_one").due(5).runs(5, 10).queued(10, 15), newer_s=s),
     ),
     at_most("end of a displaced run", DISPLACED, 90, lambda s: waiting().becomes("skipped", s, OVERDUE).due(75)),
     at_most("missed tick", MISSED, 6, lambda s: after_outage(4, back_s=6 + s), "OUTAGE_EDGES_S"),
-    at_most("start in a pause", PAUSED, 1.505, lambda s: waiting().request("pause", 10).runs(10 + s)),
+    at_most("start in a pause", PAUSED, 1.505, lambda s: waiting().claim(9).request("pause", 10).call(10 + s, 20)),
     at_most("start of a tick that a resume would skip", MISSED, 1.505, due_in_a_pause),
     at_most("kill grace", REPLACED, 19.5, replaced),
     at_most("no kill grace for a success", REPLACED, 16.5, lambda s: replaced(s, "succeeded")),
@@ -168,36 +159,6 @@ def test_breach_is_found(rule: Rule, history: Timeline | History) -> None:
 @pytest.mark.parametrize(("rule", "history"), KEPT.values(), ids=KEPT)
 def test_history_that_keeps_the_rule_passes(rule: Rule, history: Timeline | History) -> None:
     assert breaches(rule, history) == []
-
-
-@pytest.mark.parametrize(("policy", "is_queued"), [("catch_up", True), ("skip", False)])
-def test_a_tick_waits_behind_a_missed_one_after_catch_up_is_switched_off(policy: str, is_queued: bool) -> None:
-    timeline = Timeline(misfire_policy=policy, misfire_grace_s=2.0).due(4).runs(30, 20).edit(20, misfire_policy="skip")
-    [job] = Model(timeline.due(40).runs(50).history()).jobs.values()
-    assert (45 in overlap.may_be_queued(job, job.lives[-1])) is is_queued
-
-
-def is_queued_at(timeline: Timeline, at_s: float) -> bool:
-    """Return whether the timeline's tick may have been in its job's queue."""
-    [job] = Model(timeline.history()).jobs.values()
-    [tick] = [life for life in job.lives if life.is_tick]
-    return at_s in overlap.may_be_queued(job, tick)
-
-
-@pytest.mark.parametrize(("requested_s", "is_queued"), [(100.01, True), (104, False)])
-def test_a_run_that_is_requested_during_the_jitter_goes_first(requested_s: float, is_queued: bool) -> None:
-    timeline = Timeline(schedule="@every 10s", max_concurrent=1, jitter_s=3.0).due(100).runs(130)
-    timeline.due(requested_s, requested_s, kind=RunKind.MANUAL).runs(140)
-    assert is_queued_at(timeline, 120) is is_queued
-
-
-@pytest.mark.parametrize("was_held", [True, False])
-def test_a_held_tick_waits_behind_a_request_that_asked_to_queue(was_held: bool) -> None:
-    timeline = Timeline().due(9, 9, kind=RunKind.MANUAL).runs(50)
-    timeline.request("run_now", 9, subject="a0", overlap_policy="queue_all")
-    if was_held:
-        timeline.request("pause", 8).request("resume", 20, value="paused_at")
-    assert is_queued_at(timeline.due(10).runs(50), 40) is was_held
 
 
 @pytest.mark.parametrize(("edit_s", "is_breach"), [(60, False), (5, True)])

@@ -4,7 +4,6 @@ import random
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from itertools import pairwise
 from typing import Any
 
 import msgspec
@@ -30,7 +29,7 @@ from chaos.history.events import (
 )
 from chaos.history.queries import requested_definitions
 from statemachine.model.health import follows_health
-from statemachine.model.records import AttemptOutcome, Run, RunKind, RunState
+from statemachine.model.records import AttemptOutcome, Run, RunKind, RunState, WaitsFor
 
 Mutation = Callable[[History, random.Random], History]
 
@@ -154,24 +153,13 @@ def diverge_a_replica(history: History, rng: random.Random) -> History:
 
 
 def overlap_two_runs(history: History, rng: random.Random) -> History:
-    """Dispatch a run of a job that skips overlaps just before the previous run finishes."""
-    exclusive, truth = exclusive_jobs(history), list(history.truth)
-    claims = [
-        (position, entry)
-        for position, entry in enumerate(truth)
-        if isinstance(entry, Claimed) and entry.job_id in exclusive
-    ]
-    pairs = [
-        (claim, ended)
-        for (_, before), (position, claim) in pairwise(claims)
-        for ended in truth[:position]
-        if isinstance(ended, Finished) and (ended.run_id, ended.code) == (before.run_id, "ok")
-        if claim.job_id == before.job_id and claim.run_id != before.run_id
-    ]
-    claim, ended = pick(rng, pairs)
-    truth.remove(claim)
-    truth.insert(truth.index(ended), claim)
-    return replace(history, truth=truth)
+    """Let a run of a job that forbids overlap through, where it was skipped for another."""
+    exclusive, runs = exclusive_jobs(history), history.states[0].runs
+    changes = (one for one in history.truth if isinstance(one, RunChanged) and one.run_id in runs)
+    skips = [one for one in changes if runs[one.run_id].job_id in exclusive and "overlap" in (one.reason or "")]
+    skip = pick(rng, skips)
+    let_through = replace(skip, state=RunState.QUEUED, reason=None, waits_for=WaitsFor.NODE)
+    return replace(history, truth=instead(history.truth, skip, let_through))
 
 
 def skip_without_a_reason(history: History, rng: random.Random) -> History:

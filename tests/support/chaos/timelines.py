@@ -17,13 +17,14 @@ from chaos.history.events import (
 )
 from chaos.recording.recorder import job_changed
 from statemachine.model.groups import GroupSpec
-from statemachine.model.records import Job, RunState
+from statemachine.model.records import Job, RunState, WaitsFor
 from statemachine.model.targets import HttpTarget, TaskTarget
 from tests.support.chaos.cases import at_ms
 from tests.support.chaos.histories import GOOD, claimed, create, job, run, state, target_call, target_call_end
 
 USUAL: dict[str, Any] = {"target": HttpTarget(url="http://sink/"), "timeout_s": 20.0, "lease_s": 10.0, "max_retries": 0}
 STATES: dict[str, Any] = {"pause": "paused", "resume": "active", "delete": "deleted"}
+WAITS = {"scheduled": WaitsFor.TIME, "queued": WaitsFor.NODE, "retrying": WaitsFor.BACKOFF}
 
 
 def _stored(name: str, schedule: str = "@every 1s", **fields: Any) -> Job:
@@ -85,16 +86,24 @@ class Timeline:
         self._parts["faults"].append(Fault(at_s=from_s, until_s=until_s, description=description))
         return self
 
-    def due(self, at_s: float, created_s: float | None = None, **fields: Any) -> Self:
-        """Add a tick. Its ID is the job's name and the number of runs so far, such as "a0"."""
+    def due(self, at_s: float, created_s: float | None = None, *, catches_up: bool = False, **fields: Any) -> Self:
+        """Add a tick that is let through at once. Its ID is the job's name and the number of runs so far, as "a0"."""
         self._run_id = f"{self._job_id}{len(self._runs)}"
         usual = {"run_id": self._run_id, "job_id": self._job_id, "due_ms": at_ms(at_s), "token": 0}
         self._runs[self._run_id] = usual | fields
-        return self.becomes("queued", at_s - 5 if created_s is None else created_s)
+        return self.becomes("queued", at_s - 5 if created_s is None else created_s, is_catching_up=catches_up)
 
-    def becomes(self, name: str, at_s: float, reason: str | None = None) -> Self:
+    def queued(self, at_s: float, until_s: float | None = None, **fields: Any) -> Self:
+        """Add a run that enters its job's queue when it is due, and is let through at `until_s`."""
+        self.due(at_s, at_s, **fields)
+        self._truth.pop()
+        self.becomes("queued", at_s, waits_for=WaitsFor.EARLIER_RUN)
+        return self if until_s is None else self.becomes("queued", until_s)
+
+    def becomes(self, name: str, at_s: float, reason: str | None = None, **fields: Any) -> Self:
         self._runs[self._run_id] |= {"state": RunState(name), "reason": reason}
-        return self.log(RunChanged, at_s, run_id=self._run_id, state=RunState(name), reason=reason)
+        fields = {"waits_for": WAITS.get(name)} | fields
+        return self.log(RunChanged, at_s, run_id=self._run_id, state=RunState(name), reason=reason, **fields)
 
     def claim(self, at_s: float, node: str = "n1", *, commits: bool = False) -> Self:
         self._runs[self._run_id]["token"] += 1
@@ -123,10 +132,13 @@ class Timeline:
         return self.claim(at_s, node).call(at_s, at_s + takes_s).becomes("succeeded", at_s + takes_s)
 
     def history(self) -> History:
+        """Return the history, in which the events of one moment are one log entry."""
         parts: dict[str, Any] = self._parts
+        truth = sorted(self._truth, key=lambda item: item[0])
+        indexes = {at_s: index for index, at_s in enumerate(dict(truth), start=1)}
         return replace(
             GOOD,
-            truth=[entry for _, entry in sorted(self._truth, key=lambda item: item[0])],
+            truth=[replace(entry, index=indexes[at_s]) for at_s, entry in truth],
             states=[state([run(0, **fields) for fields in self._runs.values()], jobs=self._jobs)],
             tags={node: {"host": node} for node in ("n1", "n2")},
             task_slots=2,
