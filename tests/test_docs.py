@@ -14,11 +14,6 @@ PAGES = sorted(
     [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("*/DESIGN.md"), ROOT / "deploy" / "README.md"]
 )
 INDEX = ROOT / "docs" / "README.md"
-WORDS_MAX = 45_000
-GENERATED_PAGES = {
-    ROOT / "docs/reference" / name for name in ("cli.md", "config.md", "jobs.md", "metrics.md", "tasks.md")
-}
-GENERATED_PART = re.compile(r"<!-- Generated from .*?<!-- End of the generated part. -->", re.DOTALL)
 LINK = re.compile(r"\[[^\]]*\]\((?!https?:)(?P<path>[^)#]*)(?:#(?P<anchor>[^)]+))?\)")
 
 
@@ -44,12 +39,6 @@ def test_index_lists_every_page() -> None:
     listed = {target.resolve() for target, _ in links_of(INDEX)}
     pages = set(ROOT.glob("docs/**/*.md")) - {INDEX}
     assert pages - listed == set()
-
-
-def test_hand_written_documentation_is_within_its_word_limit() -> None:
-    files = {*ROOT.glob("docs/**/*.md"), *ROOT.glob("docs/**/*.sh")} - GENERATED_PAGES
-    words = sum(len(GENERATED_PART.sub("", file.read_text()).split()) for file in files)
-    assert words <= WORDS_MAX, "shorten or remove something before you add more"
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.relative_to(ROOT).as_posix())

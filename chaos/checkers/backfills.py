@@ -22,7 +22,7 @@ from chaos.history.tick_oracle import job_ticks
 from chaos.model.retention import MIN_RETENTION_MS
 from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind
 
-ADVANCE_S = Allowance(12.0, "concepts/how-it-works.md#background-work", "backfill advances within 12 s")
+ADVANCE_S = Allowance(12.0)
 """Time for a backfill to advance after faults heal and its last run finishes."""
 
 

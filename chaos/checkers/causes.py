@@ -19,7 +19,7 @@ from chaos.model import backoff
 from chaos.model.overdue import may_have_given_way
 from statemachine.model.records import RunState
 
-LOSSES_MAX = Allowance(10, "concepts/delivery.md#at-least-once", "loses ten nodes")
+LOSSES_MAX = Allowance(10)
 
 
 def dead_runs_have_a_cause(history: History) -> Iterator[Violation]:

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from chaos.history.allowances import MAINTENANCE_S, MEASUREMENT, PROMPT_S, Allowance
+from chaos.history.allowances import MAINTENANCE_S, PROMPT_S, Allowance
 from chaos.history.events import (
     PROCESS_NAMES,
     FinalState,
@@ -21,29 +21,27 @@ from chaos.workload.hostile import STALL_TIMEOUT_S
 from chaos.workload.requests import REQUEST_TIMEOUT_S, RETRIES_MAX, RETRY_DELAY_S
 
 WRITES = ("create", "delete", "run_now")
-LAG_MAX = Allowance(50, MEASUREMENT, "50 entries")
+LAG_MAX = Allowance(50)
 """Maximum difference between the nodes' final log indexes. Jobs keep firing while the states are read."""
-LEADER_S = Allowance(5.0, "concepts/chaos.md#checks", "a leader within 5 s")
+LEADER_S = Allowance(5.0)
 """Time after healing for all nodes to agree on a leader."""
-CAUGHT_UP_S = Allowance(30.0, "concepts/chaos.md#checks", "catch up within 30 s")
+CAUGHT_UP_S = Allowance(30.0)
 """Time after healing for every node to catch up."""
-DRAIN_EXIT_S = Allowance(15.0, "runbooks/restart.md#restart-or-drain-a-node", "--shutdown-timeout")
+DRAIN_EXIT_S = Allowance(15.0)
 """Upper bound on the time that a draining node takes to exit."""
-LEADER_CHANGES_MAX = Allowance(1, MEASUREMENT, "one election")
+LEADER_CHANGES_MAX = Allowance(1)
 """Leader changes tolerated after recovery, to allow for a slow machine."""
-REQUEST_S_MAX = Allowance(
-    RETRIES_MAX * (REQUEST_TIMEOUT_S + RETRY_DELAY_S) + 1.0, "concepts/chaos.md#checks", "Every request ends"
-)
+REQUEST_S_MAX = Allowance(RETRIES_MAX * (REQUEST_TIMEOUT_S + RETRY_DELAY_S) + 1.0)
 TARGET_OPERATIONS = ("complete", "heartbeat")
-CALL_S_MAX = Allowance(10.0, MEASUREMENT, "10 s for a call")
+CALL_S_MAX = Allowance(10.0)
 """Upper bound on the attempt timeouts of the default workload."""
 WARM_UP_S = 5.0
 """Start-up period that the resource usage baseline excludes, because a new process uses fewer resources."""
-EXTRA_DESCRIPTORS_MAX = Allowance(24, MEASUREMENT, "24 descriptors")
+EXTRA_DESCRIPTORS_MAX = Allowance(24)
 """Extra file descriptors tolerated, for client connections that happen to be open."""
-EXTRA_THREADS_MAX = Allowance(8, MEASUREMENT, "8 threads")
-EXTRA_RSS_BYTES_MAX = Allowance(128 * 1024 * 1024, MEASUREMENT, "128 MiB")
-DISK_BYTES_MAX = Allowance(2 * 1024 * 1024 * 1024, MEASUREMENT, "2 GiB")
+EXTRA_THREADS_MAX = Allowance(8)
+EXTRA_RSS_BYTES_MAX = Allowance(128 * 1024 * 1024)
+DISK_BYTES_MAX = Allowance(2 * 1024 * 1024 * 1024)
 
 
 def no_errors(history: History) -> Iterator[Violation]:

@@ -38,7 +38,7 @@ HELD = (RunState.CLAIMED, RunState.RUNNING)
 _LEASED = -1
 """Replaces the session of a claim that has an attempt lease."""
 
-REASSIGN_S = Allowance(13.0, "concepts/how-it-works.md#node-failure", "the leader returns them to the queue")
+REASSIGN_S = Allowance(13.0)
 """Time to reassign a dead node's claims: the other nodes' restart, and the full lease (10 s in all workloads)."""
 
 

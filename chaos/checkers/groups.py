@@ -16,11 +16,10 @@ from chaos.history.queries import accepted_claims, claims_of, requested_definiti
 from chaos.history.windows import CLOCK_ERROR_MAX_S, KILL_NOTICE_S, clock_range_s, clock_spread_s, has_fault, outlasts
 from statemachine.model.groups import GroupSpec
 
-LATE_START_S = Allowance(0.5, "how-to/groups.md#limit-the-calls-to-a-service", "up to 0.5 s late")
+LATE_START_S = Allowance(0.5)
 """The time by which a start may move closer to the following ones."""
-_CLAIMS = "how-to/groups.md#pause-a-group"
-CLAIM_AHEAD_S = Allowance(1.5, _CLAIMS, "within 1.5 s")
-BACKOFF_LASTS_S = Allowance(60.0, _CLAIMS, "for a minute after")
+CLAIM_AHEAD_S = Allowance(1.5)
+BACKOFF_LASTS_S = Allowance(60.0)
 
 
 class Attempt(NamedTuple):

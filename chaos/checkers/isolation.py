@@ -6,7 +6,7 @@ Timing is checked only in fault-free windows: before the first fault, and after 
 from collections.abc import Iterator
 from http import HTTPStatus
 
-from chaos.history.allowances import MEASUREMENT, Allowance
+from chaos.history.allowances import Allowance
 from chaos.history.conditions import RECOVERED_S
 from chaos.history.events import (
     BYSTANDER_GROUP,
@@ -21,8 +21,8 @@ from chaos.history.queries import first_deliveries
 from chaos.history.tick_oracle import ticks_of
 from node.base.clock import unix_ms
 
-ON_TIME_S = Allowance(2.0, "concepts/chaos.md#checks", "no other by more than 2 s")
-RSS_BYTES_MAX = Allowance(512 * 1024 * 1024, MEASUREMENT, "512 MiB")
+ON_TIME_S = Allowance(2.0)
+RSS_BYTES_MAX = Allowance(512 * 1024 * 1024)
 
 
 def bystander_ticks_are_on_time(history: History) -> Iterator[Violation]:

@@ -13,9 +13,9 @@ from chaos.history.windows import clock_lag_s
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Job, Run, RunKind, RunState, SkipReason
 
-HELD_S = Allowance(300.0, "how-to/notifications.md#digests", "up to five minutes")
+HELD_S = Allowance(300.0)
 """Longest time for which a notification waits for a digest."""
-SETTLE_FACTOR = Allowance(5, "how-to/notifications.md#when-a-job-stops", "work for that long")
+SETTLE_FACTOR = Allowance(5)
 """Multiple of `late_s` for which a job may retry unreported, and a flapping job must work to have recovered."""
 OPENERS = ("dead", "failed", "unhealthy")
 FAILURES = (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT)

@@ -24,17 +24,16 @@ from chaos.model.waiting import may_be_held
 from statemachine.model.records import Job
 from statemachine.model.targets import TaskTarget
 
-_CONCURRENCY, _SLOW = "reference/http-targets.md#concurrency", "concepts/fairness.md#slow-targets"
-PROBE_S = Allowance(15.0, "concepts/delivery.md#when-a-destination-is-unavailable", "at least every 15 seconds")
-AVOIDED_S = Allowance(300.0, "concepts/delivery.md#when-a-node-cannot-reach-the-target", "up to five minutes")
-RETURNS_PER_S = Allowance(10, "concepts/delivery.md#when-a-destination-is-unavailable", "return at ten a second")
+PROBE_S = Allowance(15.0)
+AVOIDED_S = Allowance(300.0)
+RETURNS_PER_S = Allowance(10)
 OVERLOAD_STATUSES = (429, 503)
-CALLS_INITIAL = Allowance(10, _CONCURRENCY, "starts with 10")
-THROTTLED_S = Allowance(16.0, _CONCURRENCY, "until responses slow down")
+CALLS_INITIAL = Allowance(10)
+THROTTLED_S = Allowance(16.0)
 """A node measures a destination again after this time."""
-SLOW_TIMEOUTS = Allowance(3, _SLOW, "three consecutive timeouts")
-SLOW_SUCCESSES = Allowance(12, _SLOW, "recovers after several successes")
-SLOW_SHARE = Allowance(0.25, _SLOW, "a quarter of the cluster's slots")
+SLOW_TIMEOUTS = Allowance(3)
+SLOW_SUCCESSES = Allowance(12)
+SLOW_SHARE = Allowance(0.25)
 
 
 class Obstacles:

@@ -17,10 +17,10 @@ from chaos.history.windows import clock_spread_s
 from chaos.model import backoff
 from chaos.model.overdue import place
 
-IDLE_S = Allowance(2.0, "concepts/chaos.md#checks", "loses at most 2 s")
-LATE_SHARE = Allowance(0.01, "concepts/chaos.md#checks", "99% start within 2 s")
-OUTAGE_LEASE_S = Allowance(30.0, "reference/http-targets.md#asynchronous-completion", "30 s beyond an outage")
-AGED_S = Allowance(300.0, "concepts/fairness.md#dispatch-order", "After five minutes of waiting")
+IDLE_S = Allowance(2.0)
+LATE_SHARE = Allowance(0.01)
+OUTAGE_LEASE_S = Allowance(30.0)
+AGED_S = Allowance(300.0)
 
 
 def due_runs_make_progress(history: History) -> Iterator[Violation]:

@@ -13,14 +13,14 @@ from math import inf
 from typing import Literal, NamedTuple
 
 from chaos.checkers.linearizability import CONFIGURATIONS_MAX, Call, linearize
-from chaos.history.allowances import MAINTENANCE_S, MEASUREMENT, OBSERVATION_LAG_S, Allowance
+from chaos.history.allowances import MAINTENANCE_S, OBSERVATION_LAG_S, Allowance
 from chaos.history.events import History, JobAutoChanged, Operation, Pruned, Violation
 from chaos.history.queries import acknowledged
 from chaos.history.windows import has_fault
 from statemachine.model.limits import PRUNE_AFTER_MS
 from statemachine.model.records import FINAL_STATES, RunState
 
-DRIFT = Allowance(0.01, MEASUREMENT, "drift by 1%")
+DRIFT = Allowance(0.01)
 """Maximum relative drift of the clock with which a node measures its staleness."""
 FREE = ""
 IMMUTABLE_STATES = FINAL_STATES - {RunState.DEAD}

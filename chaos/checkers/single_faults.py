@@ -12,13 +12,13 @@ from chaos.history.queries import acknowledged
 from chaos.history.tick_oracle import ticks_of
 from chaos.history.windows import has_fault
 
-TICK_DELAY_S_MAX = Allowance(15.0, "concepts/how-it-works.md#slow-disks", "at most 15 s late")
-REMEMBERED_S = Allowance(30.0, "runbooks/diagnose.md#findings", "for up to 30 s after")
-KEEP_UP_S = Allowance(15.0, "concepts/how-it-works.md#slow-disks", "keeping up for 15 s")
-KEEP_UP_S_MAX = Allowance(240.0, "concepts/how-it-works.md#slow-disks", "up to 4 minutes")
-RELAPSE_S = Allowance(300.0, "concepts/how-it-works.md#slow-disks", "within 5 minutes")
-SHOWN_S = Allowance(30.0, "runbooks/diagnose.md#findings", "shows within 30 s")
-LINGERS_S = Allowance(900.0, "runbooks/diagnose.md#findings", "In the last 15 minutes")
+TICK_DELAY_S_MAX = Allowance(15.0)
+REMEMBERED_S = Allowance(30.0)
+KEEP_UP_S = Allowance(15.0)
+KEEP_UP_S_MAX = Allowance(240.0)
+RELAPSE_S = Allowance(300.0)
+SHOWN_S = Allowance(30.0)
+LINGERS_S = Allowance(900.0)
 CLEAR_S = REMEMBERED_S + KEEP_UP_S
 """Time from healing until the findings must be gone."""
 

@@ -16,14 +16,13 @@ from chaos.history.windows import clock_lag_s, has_fault
 from node.base.clock import unix_ms
 from statemachine.model.job_spec import JobRequest
 
-_LATE = "reference/health.md#late-jobs"
-LATE_DEFAULT_S = Allowance(60.0, _LATE, "60 seconds")
-LATE_MIN_S = Allowance(10.0, _LATE, "10 s during a failover")
-REPORT_S = Allowance(8.0, _LATE, "within 8 s")
+LATE_DEFAULT_S = Allowance(60.0)
+LATE_MIN_S = Allowance(10.0)
+REPORT_S = Allowance(8.0)
 """Time from a stop being known to its health being read: the maintenance step, replication and a poll."""
-REPORT_COMMITS = Allowance(4, _LATE, "four commits")
+REPORT_COMMITS = Allowance(4)
 """Disk commits before health can be read: one that is under way and then its own, first to log and then to apply."""
-SLOW_COMMIT_S = Allowance(8.0, "runbooks/diagnose.md#findings", "from 8 s per commit")
+SLOW_COMMIT_S = Allowance(8.0)
 """The slowest commit that is only a warning. A cluster cannot excuse its silence by reporting more."""
 WORKED = ("succeeded", "accepted")
 STOPPED = ("failing", "late", "quarantined")

@@ -10,7 +10,7 @@ from chaos.history.queries import latest_state
 from chaos.history.windows import CLOCK_MEMORY_S, KILL_NOTICE_S, clock_spread_s, has_fault
 from statemachine.model.targets import TaskTarget
 
-LEASE_USED = Allowance(0.5, "reference/task-workers.md#poll", "half of its lease")
+LEASE_USED = Allowance(0.5)
 """The part of a lease that can pass before a delayed poll commits."""
 
 

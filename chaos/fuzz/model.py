@@ -23,7 +23,7 @@ from node.base.clock import unix_ms
 FINAL = ("succeeded", "dead", "cancelled", "skipped")
 PROMPT_MS = round(1000 * PROMPT_S)
 """A healthy cluster starts a run, or records a result, within this time."""
-AHEAD_MS = Allowance(10_000, "concepts/how-it-works.md#life-of-a-run", "looks five seconds ahead")
+AHEAD_MS = Allowance(10_000)
 """Runs are claimed at most this long before they are due."""
 RECOVERY_MS = round(1000 * RECOVERED_S)
 """Time after a restart for the node's old session to expire and its buckets to move."""

@@ -11,7 +11,7 @@ from chaos.history.queries import latest_state
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Job
 
-RECOVERED_S = Allowance(10.0, "concepts/chaos.md#checks", "From 10 s after a fault")
+RECOVERED_S = Allowance(10.0)
 """Time after a fault until runs start on time again."""
 EGRESS_FAULTS = ("destination-down", "no-egress")
 TARGET_FAULTS = (*EGRESS_FAULTS, "slow-targets")

@@ -3,23 +3,21 @@
 from collections.abc import Iterable
 from math import inf
 
-from chaos.history.allowances import JITTER_S, MEASUREMENT, Allowance
+from chaos.history.allowances import JITTER_S, Allowance
 from chaos.history.events import History, SessionOpened, TargetCall, Window
 
-_CLOCKS = "runbooks/clocks.md#small-errors"
-TRUSTED_S = Allowance(2.0, _CLOCKS, "within 2 s of the cluster time")
-FOLLOWED_S = Allowance(4.0, _CLOCKS, "agree within 4 s")
+TRUSTED_S = Allowance(2.0)
+FOLLOWED_S = Allowance(4.0)
 """The largest error with which a member's clock still agrees with correct ones, and so can move the cluster time."""
-CLOCK_MEMORY_S = Allowance(30.0, _CLOCKS, "for up to 30 s")
+CLOCK_MEMORY_S = Allowance(30.0)
 """The leader keeps a member's readings for 12 s, and the other nodes keep the leader's for as long."""
-UNCONFIRMED_S = Allowance(10.0, _CLOCKS, "10 s further behind")
+UNCONFIRMED_S = Allowance(10.0)
 CLOCK_ERROR_MAX_S = FOLLOWED_S + TRUSTED_S
-SETBACK_S = Allowance(15.0, _CLOCKS, "at most 15 s before the last time that it stored")
-KILL_NOTICE_S = Allowance(0.1, MEASUREMENT, "a killed call within 0.1 s")
-_SUSPENSION = "concepts/how-it-works.md#node-failure"
-RESUME_KILL_S = Allowance(1.0, _SUSPENSION, "within a second of resuming")
-RESUME_START_S = Allowance(0.5, _SUSPENSION, "a call that it was about to send")
-EARLY_S = Allowance(0.1, MEASUREMENT, "a suspension within 0.1 s")
+SETBACK_S = Allowance(15.0)
+KILL_NOTICE_S = Allowance(0.1)
+RESUME_KILL_S = Allowance(1.0)
+RESUME_START_S = Allowance(0.5)
+EARLY_S = Allowance(0.1)
 
 
 def during[W: Window](windows: Iterable[W], from_s: float, until_s: float, node: str | None = None) -> list[W]:

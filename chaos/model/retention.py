@@ -20,11 +20,11 @@ from chaos.model.uncertainty import Uncertainty
 
 DAY_MS = 86_400_000
 KEEP_DAYS_DEFAULT = 90.0
-MIN_RETENTION_MS = Allowance(60_000, "concepts/how-it-works.md#background-work", "for at least a minute")
+MIN_RETENTION_MS = Allowance(60_000)
 """Minimum time for which a finished run is kept, whatever the job's settings."""
-SCAN_S = Allowance(66.0, "concepts/how-it-works.md#background-work", "about once a minute")
+SCAN_S = Allowance(66.0)
 """Time for the leader to scan all jobs."""
-STORED_CLOCK_S = Allowance(9.0, "concepts/how-it-works.md#background-work", "up to 9 s old")
+STORED_CLOCK_S = Allowance(9.0)
 
 
 class Limits(NamedTuple):

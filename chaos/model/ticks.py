@@ -12,7 +12,7 @@ from chaos.model.timeline import Timeline, Version
 from chaos.model.uncertainty import NOT_YET, Span
 from node.cron.hashing import stable_jitter_ms
 
-AHEAD_S = Allowance(60.0, "concepts/how-it-works.md#life-of-a-run", "up to ten minutes for a burst")
+AHEAD_S = Allowance(60.0)
 """A tick may get its record this long before its time."""
 
 

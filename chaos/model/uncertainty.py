@@ -14,8 +14,8 @@ from chaos.history.events import ClusterPaused, History
 from chaos.history.periods import NEVER, Periods, during, union
 from chaos.history.windows import CLOCK_ERROR_MAX_S, clock_lag_s, clock_lead_s, clock_spread_s, estimate_lag_s
 
-OUTAGE_EDGES_S = Allowance(6.0, "concepts/policies.md#missed-ticks", "near an outage's ends")
-PENDING_S = Allowance(20.0, "concepts/chaos.md#allowances", "a command by up to 20 s")
+OUTAGE_EDGES_S = Allowance(6.0)
+PENDING_S = Allowance(20.0)
 
 
 class Span(NamedTuple):

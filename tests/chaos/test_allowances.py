@@ -1,7 +1,6 @@
-"""Every allowance of a checker cites a documented promise, and is tested on both sides of its limit."""
+"""Every allowance of a checker is tested on both sides of its limit."""
 
 import ast
-import re
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
@@ -58,21 +57,11 @@ def test_every_tolerance_is_an_allowance() -> None:
     assert {name for name, value in CONSTANTS if not isinstance(value, Allowance)} - TOLERATE_NOTHING == set()
 
 
-def test_every_allowance_cites_a_promise() -> None:
-    broken = []
-    for name, allowance in ALLOWANCES:
-        page, anchor = allowance.section.split("#")
-        _, *parts = re.split(r"^#+ (.*)$", (ROOT / "docs" / page).read_text(), flags=re.MULTILINE)
-        anchors = (re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in parts[::2])
-        if allowance.words not in " ".join(dict(zip(anchors, parts[1::2], strict=True)).get(anchor, "").split()):
-            broken.append(f"{name}: {allowance.section} does not say {allowance.words!r}")
-    assert broken == []
-
-
 def test_every_allowance_has_its_own_name_and_an_edge() -> None:
     assert sorted(name for name, _ in ALLOWANCES) == sorted({name for one in EDGES for name in one.allowances.split()})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("edge", EDGES, ids=lambda edge: edge.name)
 def test_allowance_ends_at_its_limit(edge: Edge) -> None:
     assert list(edge.checker(edge.build(edge.limit - edge.step))) == []

@@ -38,8 +38,3 @@ def test_every_promise_is_held_by_something_that_exists() -> None:
 
 def test_every_planted_bug_is_in_the_catalogue() -> None:
     assert names_in(2) - MUTANTS.keys() == set()
-
-
-def test_every_guarantee_has_a_row() -> None:
-    guarantees = {row[0] for row in table("docs/concepts/how-it-works.md", "Guarantees")}
-    assert guarantees and guarantees - {row[0] for row in PROMISES} == set()

@@ -13,7 +13,7 @@ from node.base.clock import unix_ms
 
 ROLLUP_MS = 3 * PROMPT_MS
 """A run's result affects its job within this time."""
-BACKOFF_MS = Allowance(2_500, "how-to/groups.md#pause-a-group", "2.5 s further ahead")
+BACKOFF_MS = Allowance(2_500)
 
 
 def check_limits(model: Model) -> Iterator[Finding]:

@@ -24,7 +24,7 @@ from chaos.history.allowances import OBSERVATION_LAG_S, Allowance
 from executor.http.signing import SECRET_MASK
 from node.interface.placeholders import masked_webhook
 
-LEASE_MARGIN = Allowance(0.1, "runbooks/restart.md#choose-the-lease", "up to 13% early")
+LEASE_MARGIN = Allowance(0.1)
 
 
 def check_receivers(model: Model) -> Iterator[Finding]:
