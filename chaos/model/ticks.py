@@ -65,7 +65,8 @@ class Ticks:
         following = NOT_YET
         for tick in sorted(self.by_time.values(), key=lambda one: one.time, reverse=True):
             due = Span(min(tick.due.earliest_s, following.earliest_s), min(tick.due.latest_s, following.latest_s))
-            self.by_time[tick.at_ms] = replace(tick, due=due)
+            if due != tick.due:
+                self.by_time[tick.at_ms] = replace(tick, due=due)
             at_s = self._history.seconds(tick.at_ms)
             if tick.time.earliest_s > at_s:  # A `run_at` that was set in the past.
                 continue

@@ -71,6 +71,7 @@ def test_search_above_its_limit_is_undecided() -> None:
     assert result.unexplained is None
 
 
+@pytest.mark.slow
 def test_many_indeterminate_calls_stay_within_the_limit() -> None:
     lost = [call(0, INFINITE, "write", value) for value in range(1, 80)]
     reads = [call(value, value + 0.5, "read", value) for value in range(1, 80)]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.checkers.verdict import check_history, find_violations, has_passed
+from chaos.checkers.verdict import CHECKS, check_history, has_passed
 from chaos.history.events import (
     History,
 )
@@ -65,7 +65,9 @@ def test_simulated_history_passes_and_exercises_the_guarantees(recorded: History
 @pytest.mark.parametrize(("mutation", "guarantee"), MUTATIONS, ids=[mutation.__name__ for mutation, _ in MUTATIONS])
 @pytest.mark.parametrize("pick", [0, *long_cases(1, 2)])
 def test_mutation_violates_its_guarantee(mutation: Mutation, guarantee: str, pick: int) -> None:
-    assert guarantee in {violation.guarantee for violation in find_violations(mutate(mutation, pick))}
+    history = mutate(mutation, pick)
+    checks = sorted(CHECKS, key=lambda check: check.guarantee != guarantee)  # The likely ones first, to save time.
+    assert any(violation.guarantee == guarantee for check in checks for violation in check.checker(history))
 
 
 @pytest.mark.slow

@@ -21,7 +21,6 @@ from node.service.tokens import TokenRequest
 from scripts.mutants.catalog import FUZZ
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import TokenRole
-from tests.support.marks import long_cases
 
 pytestmark = pytest.mark.slow
 
@@ -98,9 +97,8 @@ def features_used(model: Model) -> Iterator[str]:
             yield kind_of(model.workers[call.node])
 
 
-@pytest.mark.parametrize("seed", [0, *long_cases(1)])
-def test_seed_passes(seed: int) -> None:
-    assert run_scenario(generate(seed)) == [], f"horae chaos fuzz --seed {seed} --seeds 1"
+def test_seed_passes() -> None:
+    assert run_scenario(generate(0)) == [], "horae chaos fuzz --seed 0 --seeds 1"
 
 
 @pytest.mark.long
@@ -115,6 +113,7 @@ def test_the_first_seeds_pass_and_use_every_feature() -> None:
     assert NOT_GENERATED.keys() <= DECLARED - used, "a reason in NOT_GENERATED is out of date"
 
 
+@pytest.mark.long
 def test_the_cluster_accepts_every_step_of_the_boundary_scenario() -> None:
     """A job that is refused tests nothing, and no checker would notice."""
     steps = [step for step in boundary_scenario(0) if step.verb != "SWEEP"]

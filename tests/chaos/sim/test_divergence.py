@@ -61,7 +61,7 @@ def mismatches(cluster: SimulatedCluster, name: str) -> list[str]:
     return [node for node, check in checks.items() if not check.matches]
 
 
-@pytest.mark.parametrize("victim", ["n1", LEARNER, *long_cases("n3")])
+@pytest.mark.parametrize("victim", ["n1", *long_cases(LEARNER, "n3")])
 def test_only_the_diverged_node_stops(tmp_path: Path, victim: str) -> None:
     with idle_cluster(tmp_path, 3) as (cluster, diverged):
         assert mismatches(cluster, "n2") == []

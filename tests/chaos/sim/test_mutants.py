@@ -13,6 +13,7 @@ from statemachine.model.fair_share import admits, headroom
 from tests.support.paths import ROOT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MUTANTS)
 def test_mutant_applies(name: str) -> None:
     function, code = MUTANTS[name].compile()

@@ -21,7 +21,7 @@ TARGET = HttpTarget(url="http://sink.example/quick")
 
 
 @pytest.mark.parametrize("downtime_s", [12, *long_cases(10, 40)])
-@pytest.mark.parametrize("follower", ["down", "wiped"])
+@pytest.mark.parametrize("follower", ["wiped", *long_cases("down")])
 def test_writes_do_not_hide_an_outage(tmp_path: Path, follower: str, downtime_s: int) -> None:
     """One follower is down. If the other is wiped, the leader stays in office but cannot commit."""
     plan = replace(Plan.draw(1, nodes=3, steps=0, faults=("kill",)), workers=1, has_learner=False, slots=32, ahead=32)

@@ -109,7 +109,7 @@ def test_brief_seed_ends_early_and_replays_as_brief() -> None:
     assert verdict.replay.endswith(" --brief")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_simulation_ends_once_the_cluster_settles(tmp_path: Path) -> None:
     history = simulated(SETTLING_SEED, tmp_path, steps=2)
     assert CALM_S <= history.end_s - history.healed_s < HEAL_S
@@ -121,7 +121,7 @@ def test_simulation_ends_once_the_cluster_settles(tmp_path: Path) -> None:
     assert start_delay(history, history.healed_s + RECOVERED_S).count > 5
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_simulation_that_never_settles_ends_at_the_time_limit(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """No state counts as final here, so the backlog never drains."""
     monkeypatch.setattr(replica_state, "FINAL_STATES", frozenset())

@@ -14,6 +14,7 @@ from chaos.sim.plan import Plan
 from node.leader import loop as leader_loop
 from statemachine.model import cluster_version
 from statemachine.queries.read_view import ReadView
+from tests.support.marks import long_cases
 
 pytestmark = pytest.mark.slow
 
@@ -50,8 +51,14 @@ def session_events(cluster: SimulatedCluster, node: str) -> list[type]:
     return [type(entry) for entry in entries if entry.node == node]
 
 
-@pytest.mark.parametrize("is_leader", [True, False], ids=["leader", "follower"])
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize(
+    ("fault", "is_leader"),
+    [
+        ("killed", False),
+        ("isolated", True),
+        *long_cases(("killed", True), ("isolated", False), ("paused", True), ("paused", False)),
+    ],
+)
 def test_workers_keep_their_sessions_when_their_member_fails(
     cluster: SimulatedCluster, fault: str, is_leader: bool
 ) -> None:
