@@ -9,6 +9,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Generator, Iterator
+from pathlib import Path
 from typing import IO
 
 import pytest
@@ -18,6 +19,7 @@ from node.base.config import GC_THRESHOLDS
 from node.base.isolation import error_counts
 from statemachine.recovery.rollback import Recovery, StepFailed
 from tests.support.docker_engine import running_engine
+from tests.support.marks import defer_combinations
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 
@@ -69,6 +71,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     Real clusters mostly wait, so their tests run in two groups. More would delay each other on two cores.
     Tests that need Docker share one worker, so that only one engine is started.
     """
+    defer_combinations(items)
     for item in items:
         folder = item.path.relative_to(ROOT / "tests").parts[0]
         if folder in ("browser", "cluster"):
@@ -96,6 +99,12 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.collect()
         gc.freeze()
         gc.set_threshold(*GC_THRESHOLDS)  # as in a node
+
+
+@pytest.fixture
+def tmp_path(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Path:
+    """Provide an empty directory. pytest's own fixture lists those of all earlier tests to number it, which is slow."""
+    return Path(tempfile.mkdtemp(prefix=request.node.originalname[:22], dir=tmp_path_factory.getbasetemp()))
 
 
 @pytest.fixture(scope="session")
