@@ -78,6 +78,7 @@ FLOODS: dict[str, Callable[[int], list[c.Command]]] = {
 }
 
 
+@pytest.mark.each_value_once
 @pytest.mark.slow
 @pytest.mark.parametrize("flood", FLOODS)
 @pytest.mark.parametrize("tokens", [50, *long_cases(1)])

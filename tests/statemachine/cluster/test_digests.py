@@ -60,6 +60,7 @@ def test_a_replica_that_lost_its_sessions_differs_from_all_others(replicas: Repl
     assert replicas.mismatches() == {"n1": ["n3"], "n2": ["n3"], "n3": ["n1", "n2"]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delay", [2, CHECKPOINTS_KEPT + 1])
 def test_a_delayed_report_is_no_mismatch_and_starts_no_checkpoint(replicas: Replicas, delay: int) -> None:
     old = replicas.report("n3")

@@ -74,6 +74,7 @@ def test_the_longest_id_can_be_used_and_listed(cluster: Driver) -> None:
         assert [one.node for one in view.workers(first)] == [view.session(second).node] == [second]
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("has_stopped", [False, True])
 @pytest.mark.parametrize("report", [None, LEASED, DETACH, REMOTE], ids=["claimed", "started", "async", "kubernetes"])
 def test_a_worker_of_the_same_name_gets_nothing_of_another_team(

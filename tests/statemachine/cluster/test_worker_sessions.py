@@ -144,6 +144,7 @@ def test_worker_cannot_hold_a_run_for_longer_than_its_job_allows(cluster: Driver
     assert [cluster.apply(from_worker("w1", command)).reply.code for command in (start, detach)] == [code, code]
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("clock_ms", [0, NOW_MS, TIME_MS_MAX])
 @pytest.mark.parametrize("retry_at_ms", [0, NOW_MS - 1, NOW_MS + 3_600_000, NOW_MS + 86_400_000, TIME_MS_MAX])
 def test_worker_cannot_put_a_retry_in_the_past_or_far_ahead(cluster: Driver, clock_ms: int, retry_at_ms: int) -> None:

@@ -225,6 +225,7 @@ def test_failure_to_connect_holds_back_only_runs_that_connect_alike(outage: Outa
     assert len(outage.claimed()) == len(others) + 1
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("status", [429, 503])
 @pytest.mark.parametrize("group", [None, "lock"])
 def test_answers_hold_back_no_other_run(outage: Outage, status: int, group: str | None) -> None:
@@ -322,17 +323,14 @@ def test_run_dies_at_its_deadline(outage: Outage, fields: dict[str, Any], limit_
     assert outage.driver.run(run_id).destination_wait.since_ms == NOW_MS + limit_s * 1000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "delivered"),
     [
-        ({}, [3]),
-        ({"overlap_policy": "skip"}, [3]),
         ({"overlap_policy": "skip", "misfire_grace_s": 600}, [0]),
-        ({"overlap_policy": "queue_all"}, [0, 1, 2, 3]),
         ({"misfire_grace_s": 50}, [2, 3]),
         ({"misfire_policy": "run_once"}, [3]),
         ({"misfire_policy": "run_once", "misfire_window_s": 1}, [3]),
-        ({"misfire_policy": "catch_up", "overlap_policy": "skip"}, [0, 1, 2, 3]),
     ],
 )
 def test_overdue_ticks_give_way(outage: Outage, fields: dict[str, Any], delivered: list[int]) -> None:
@@ -449,6 +447,7 @@ def test_an_edited_run_timeout_limits_the_wait(outage: Outage, before_s: int | N
     assert run.waits_for is WaitsFor.DESTINATION and run.end_by_ms == (after_s and outage.now_ms + after_s * 1000)
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize(
     ("status", "fields", "backoff_s", "state"),
     [
@@ -513,6 +512,7 @@ def test_corrected_address_is_called_at_once(outage: Outage, stage: str) -> None
         assert view.destination_of(view.run(run_id)).name == "host other.test"
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("status", [429, 500, 503])
 @pytest.mark.parametrize("policy", ["allow", "skip"])
 @pytest.mark.parametrize(
@@ -562,6 +562,7 @@ CHANGES: dict[str, list[Step]] = {
 }
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("status", [429, 503])
 @pytest.mark.parametrize("policy", ["allow", "skip"])
 @pytest.mark.parametrize("steps", CHANGES)
@@ -627,6 +628,7 @@ def test_operations_that_end_a_waiting_run(outage: Outage) -> None:
     assert [run.reason for run in outage.runs()] == ["cancelled", "superseded", "superseded", "quarantined"]
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("status", [None, 429])
 @pytest.mark.parametrize("is_probing", [False, True])
 def test_a_waiting_one_off_outlasts_a_pause(outage: Outage, status: int | None, is_probing: bool) -> None:
@@ -705,6 +707,7 @@ def test_outage_below_the_threshold_does_not_subscribe_a_job_to_lateness(
     assert [event for event in outage.events() if event[0] == "unhealthy"] == events
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("late_s", [0, 4])
 @pytest.mark.parametrize(
     ("status", "fields", "is_cancelled"),

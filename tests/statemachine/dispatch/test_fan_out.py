@@ -218,6 +218,7 @@ def test_alerts_have_the_log_of_the_failed_node_and_the_output_of_each(cluster: 
     ]
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("node", ["n2", "w1"])
 @pytest.mark.parametrize("is_mid_run", [False, True])
 def test_run_waits_for_its_node_to_restart(cluster: Cluster, node: str, is_mid_run: bool) -> None:

@@ -71,6 +71,7 @@ def test_the_due_runs_of_groups_count_as_queued(driver: Driver, groups: int) -> 
         assert view.queued_runs("t", NOW_MS - 1) == 2 * max(groups - GROUP_VISITS_MAX, 0)
 
 
+@pytest.mark.slow
 def test_groups_take_turns_within_the_budget_of_an_apply(driver: Driver) -> None:
     for name in "ABC":
         driver.apply(put(name, paused=True))
@@ -153,6 +154,7 @@ def test_misses_are_forgotten_once_a_longer_window_was_not_needed(
     assert other.turn.until_ms - other.release_ms == (500 if is_forgotten else 1000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("reason", "first_ms"), [("deadline", 1500), (None, 1000)])
 def test_missed_windows_slow_a_group_down_for_a_while(driver: Driver, reason: str | None, first_ms: int) -> None:
     """Only a claim that reached its node late makes the next ones earlier."""
@@ -221,6 +223,7 @@ def test_a_claim_that_is_withdrawn_within_its_window_keeps_its_start_time(driver
     assert (again.release_ms, again.turn.misses, group(driver).backoff) == (claim.release_ms, 0, 0)
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("first", ["waits for the group", "waits for a node", "is claimed"])
 @pytest.mark.parametrize("edit", [{"description": "new"}, {"group": "h"}, {"group": None}])
 def test_a_jobs_line_keeps_its_order_through_an_edit(driver: Driver, edit: dict[str, Any], first: str) -> None:

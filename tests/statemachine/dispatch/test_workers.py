@@ -137,6 +137,7 @@ def test_retry_avoids_its_last_worker_if_there_is_another(cluster: Driver, other
     assert nodes(cluster.apply(c.Release(now_ms=NOW_MS, run_id=run_id, token=1))) == [expected]
 
 
+@pytest.mark.slow
 def test_rows_read_by_an_apply_do_not_depend_on_the_number_of_workers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

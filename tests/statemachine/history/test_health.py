@@ -112,6 +112,7 @@ def test_a_hung_run_makes_its_job_late_and_a_routine_overlap_does_not(line: Time
     assert line.status() == ("healthy", None)
 
 
+@pytest.mark.slow
 def test_the_usual_duration_is_known_after_its_run_is_gone(line: Timeline) -> None:
     line.create(overlap_policy="skip", timeout_s=3600)
     line.period_ms = 90_000
@@ -163,6 +164,7 @@ def test_a_run_that_is_replaced_makes_its_job_late(line: Timeline) -> None:
     assert line.cause() == ("late", "replaced", first)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "reason"),
     [

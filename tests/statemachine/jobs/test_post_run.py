@@ -54,6 +54,7 @@ def test_job_is_kept_until_a_redrive_succeeds(driver: Driver, fields: dict[str, 
     assert not exists(cluster)
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("is_archived", [False, True])
 @pytest.mark.parametrize("how", ["dismissed", "all dismissed", "expired"])
 def test_job_is_deleted_when_its_dead_run_leaves_the_list(driver: Driver, how: str, is_archived: bool) -> None:

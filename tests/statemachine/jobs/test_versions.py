@@ -60,6 +60,7 @@ def test_a_put_cannot_set_what_the_state_machine_records(owned: Driver, forged: 
     assert owned.put(**forged).code == "malformed"
 
 
+@pytest.mark.slow
 def test_pauses_do_not_push_definitions_out(owned: Driver) -> None:
     edit(owned, 1, 3)
     toggle(owned, 4, 203)

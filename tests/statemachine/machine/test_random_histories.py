@@ -11,7 +11,7 @@ from statemachine.model.records import OVERDUE
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_run
-from tests.support.marks import example_count
+from tests.support.marks import example_count, long_cases
 from tests.support.statemachine.driver import Driver, Outcome, scratch_driver
 from tests.support.statemachine.random_histories import (
     NODES,
@@ -101,13 +101,13 @@ def test_invariants_hold(history: list[list[int]]) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, *long_cases(1, 2)])
 def test_invariants_hold_in_a_long_history(seed: int) -> None:
     play(random_history(seed))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [16, 17, 39])
+@pytest.mark.parametrize("seed", [16, *long_cases(17, 39)])
 def test_invariants_hold_when_runs_become_overdue(seed: int) -> None:
     state = play(random_history(seed)[:60], ticking_commands)
     assert any(run.reason == OVERDUE for run in state.runs.values())

@@ -82,13 +82,13 @@ def test_a_claimed_run_can_end_like_a_running_one() -> None:
 
 
 @pytest.mark.parametrize("state", RunState)
-@pytest.mark.parametrize("move", Transition)
-def test_a_transition_missing_from_the_table_is_illegal(driver: Driver, state: RunState, move: Transition) -> None:
+def test_a_transition_missing_from_the_table_is_illegal(driver: Driver, state: RunState) -> None:
     run = a_run(state)
-    assert allows(run, move) == ((state, move) in TRANSITIONS)
-    if not allows(run, move):
-        with driver.machine.begin() as transaction, pytest.raises(AssertionError, match=state.value):
-            change(ApplyContext(transaction, transaction.tables, "n1"), run, move)
+    for move in Transition:
+        assert allows(run, move) == ((state, move) in TRANSITIONS), move
+        if not allows(run, move):
+            with driver.machine.begin() as transaction, pytest.raises(AssertionError, match=state.value):
+                change(ApplyContext(transaction, transaction.tables, "n1"), run, move)
 
 
 @pytest.mark.parametrize("state", sorted(set(RunState) - set(INITIAL_STATES)))

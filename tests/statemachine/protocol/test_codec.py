@@ -39,16 +39,16 @@ def test_every_command_is_among_the_samples() -> None:
     )
 
 
-@pytest.mark.parametrize("command", COMMANDS, ids=lambda command: command.__struct_config__.tag)
-def test_a_command_round_trips(command: c.Command) -> None:
-    assert decode_command(encode_command(command)) == command
+def test_a_command_round_trips() -> None:
+    for command in COMMANDS:
+        assert decode_command(encode_command(command)) == command
 
 
-@pytest.mark.parametrize("command", COMMANDS, ids=lambda command: command.__struct_config__.tag)
-def test_command_from_a_newer_version_decodes_without_its_new_field(command: c.Command) -> None:
-    # A build that writes a new field also writes the defaults of the fields before it.
-    fields = msgspec.msgpack.decode(msgspec.msgpack.encode(command))
-    assert decode_command(VERSION + msgspec.msgpack.encode([*fields, {"new": [1]}])) == command
+def test_command_from_a_newer_version_decodes_without_its_new_field() -> None:
+    for command in COMMANDS:
+        # A build that writes a new field also writes the defaults of the fields before it.
+        fields = msgspec.msgpack.decode(msgspec.msgpack.encode(command))
+        assert decode_command(VERSION + msgspec.msgpack.encode([*fields, {"new": [1]}])) == command
 
 
 @pytest.mark.parametrize(

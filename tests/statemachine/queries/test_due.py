@@ -6,6 +6,7 @@ import pytest
 
 from statemachine.model.records import BUCKETS
 from statemachine.store.keys import bucket_of
+from tests.support.marks import long_cases
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 
 DUE_MS = 5_000_000
@@ -32,6 +33,9 @@ def test_burst_size_is_estimated_from_a_sample(driver: Driver) -> None:
         assert counts[DUE_MS + 1000] >= 1
         assert rows < 300
         assert view.due_counts(DUE_MS + 1, DUE_MS + 1400, ()) == ({}, 0)
+        ticks, weight = view.due_index().sample(DUE_MS, 60)
+        assert 60 <= len(ticks) < 80, "a sample ends with the stripe that makes it large enough"
+        assert len(ticks) * weight == pytest.approx(6000, rel=0.3)
 
 
 @pytest.mark.slow
@@ -69,22 +73,13 @@ def test_owned_buckets_are_listed_with_their_epochs(owned: Driver) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("owned", [range(342), range(342, 683), [*range(5, 300), 1023], range(2, 1024, 5)])
+@pytest.mark.parametrize("owned", [range(342, 683), range(2, 1024, 5), *long_cases(range(342), [*range(5, 300), 1023])])
 def test_burst_is_detected_after_the_other_nodes_have_fired_their_ticks(driver: Driver, owned: Sequence[int]) -> None:
     names = [f"J{number}" for number in range(6000)]
     driver.apply(*[put_job(name, first_due_ms=DUE_MS) for name in names if bucket_of(name) in owned])
     with driver.read_view() as view:
         counts, _ = view.due_counts(DUE_MS, DUE_MS + 9_000, owned)
         assert 4000 < counts[DUE_MS] < 8000
-
-
-@pytest.mark.slow
-def test_a_sample_ends_with_the_stripe_that_makes_it_large_enough(driver: Driver) -> None:
-    driver.apply(*[put_job(f"J{number}", first_due_ms=DUE_MS) for number in range(6000)])
-    with driver.read_view() as view:
-        ticks, weight = view.due_index().sample(DUE_MS, 60)
-    assert 60 <= len(ticks) < 80
-    assert len(ticks) * weight == pytest.approx(6000, rel=0.3)
 
 
 def test_an_instant_without_ticks_has_an_empty_sample(driver: Driver) -> None:

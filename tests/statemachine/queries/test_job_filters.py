@@ -13,6 +13,7 @@ from statemachine.model.records import AttemptOutcome
 from statemachine.protocol import commands as c
 from statemachine.queries import job_filters
 from statemachine.queries.read_view import ReadView
+from tests.support.marks import long_cases
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, scratch_driver, skipped, tick
 from tests.support.statemachine.runs import finish, manual, open_node, run_now
 
@@ -83,7 +84,7 @@ def compare_with_recount(view: ReadView, after_id: str | None) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, *long_cases(1, 2, 3)])
 def test_random_changes(seed: int) -> None:
     random = Random(seed)
     with scratch_driver() as driver:

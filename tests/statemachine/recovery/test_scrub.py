@@ -58,6 +58,7 @@ def test_a_scrub_takes_bounded_steps_and_then_pauses(state: Scrubbed) -> None:
     state.finish_scrub()
 
 
+@pytest.mark.slow
 def test_writes_rollbacks_and_restarts_during_a_scrub_cause_no_alarm(state: Scrubbed) -> None:
     rng, driver, completed = random.Random(1), state.driver, set()
     for number in range(150):

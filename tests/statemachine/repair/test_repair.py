@@ -261,6 +261,7 @@ def test_a_live_session_is_removed_from_ended_sessions(owned: Driver) -> None:
     assert owned.table("ended_sessions") == {}
 
 
+@pytest.mark.slow
 def test_repairing_a_run_promotes_the_run_that_it_blocked(owned: Driver) -> None:
     """The parked run is in the same command, and must not be counted as a defect."""
     owned.put(first_due_ms=NOW_MS, overlap_policy="queue_all", max_retries=0, misfire_grace_s=7200)

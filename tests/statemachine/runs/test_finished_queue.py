@@ -17,6 +17,7 @@ def notified_delays_ms(line: Timeline) -> list[int | None]:
     return [decode_notification(value).late_ms for value in line.driver.table("outbox").values()]
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize(("delay_ms", "expected"), [(9_999, []), (10_000, [10_000])])
 @pytest.mark.parametrize("outcome", [AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED])
 @pytest.mark.parametrize("reports_start", [False, True])

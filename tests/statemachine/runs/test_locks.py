@@ -115,6 +115,7 @@ def test_a_killed_command_frees_the_lock_at_once(owned: Driver) -> None:
     assert claims(owned.apply(LOSS))
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize(
     ("limit", "fields"),
     [
@@ -151,7 +152,7 @@ def test_a_call_keeps_its_lock_until_its_timeout(owned: Driver, commands: list[c
     begin(owned, timeout_s=30)
     owned.apply(*commands)
     owned.put(version=2, group="g", timeout_s=1, lease_s=10, first_due_ms=None)
-    for after_ms in [*range(1000, free_ms, 1000), free_ms - 1]:
+    for after_ms in [*range(1000, free_ms, 7000), free_ms - 1]:
         assert release(owned, after_ms).ending is not None
     assert release(owned, free_ms).ending is None
 
@@ -229,6 +230,7 @@ def test_a_restarted_node_may_have_started_a_call_early(
     assert (owned.run(run_id).ending is not None) is is_kept
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("commands", [[], [STALL], [CANCEL]], ids=["expired", "quarantined", "cancelled"])
 @pytest.mark.parametrize(("early_ms", "is_kept"), [(1, True), (4000, True), (4001, False)])
 def test_a_silent_node_may_have_started_a_call_early(

@@ -1,5 +1,6 @@
 """The verdict of each overlap policy, as in "Overlapping runs" in docs/concepts/policies.md."""
 
+from itertools import product
 from typing import get_args
 
 import pytest
@@ -45,22 +46,19 @@ def test_a_run_without_a_limit_starts(parked: int) -> None:
 
 
 @every_policy
-@pytest.mark.parametrize("limit", [None, 1, 3])
-@pytest.mark.parametrize(
-    ("active", "parked", "verdict"), [(0, 0, START), (1, 0, WAIT), (0, 1, WAIT), (1, PARKED_MAX, WAIT)]
-)
-def test_a_missed_tick_runs_alone_and_is_never_dropped(
-    policy: OverlapPolicy, limit: int | None, active: int, parked: int, verdict: Verdict
-) -> None:
-    assert decide(DueRun(policy, limit, is_catching_up=True), Unfinished(active, parked)) is verdict
+def test_a_missed_tick_runs_alone_and_is_never_dropped(policy: OverlapPolicy) -> None:
+    for limit in (None, 1, 3):
+        missed = DueRun(policy, limit, is_catching_up=True)
+        assert decide(missed, Unfinished(0, 0)) is START
+        for active, parked in ((1, 0), (0, 1), (1, PARKED_MAX)):
+            assert decide(missed, Unfinished(active, parked)) is WAIT
 
 
 @every_policy
-@pytest.mark.parametrize("limit", [None, 1, 3])
-@pytest.mark.parametrize("others", BEHIND)
-def test_newer_runs_queue_behind_missed_ticks(policy: OverlapPolicy, limit: int | None, others: Unfinished) -> None:
-    assert decide(DueRun(policy, limit), others) is WAIT
-    assert decide(DueRun(policy, limit), others._replace(parked=PARKED_MAX)) is SKIP
+def test_newer_runs_queue_behind_missed_ticks(policy: OverlapPolicy) -> None:
+    for limit, others in product((None, 1, 3), BEHIND):
+        assert decide(DueRun(policy, limit), others) is WAIT
+        assert decide(DueRun(policy, limit), others._replace(parked=PARKED_MAX)) is SKIP
 
 
 @pytest.mark.parametrize(("limit", "verdict"), [(None, START), (1, WAIT)])

@@ -86,6 +86,7 @@ def backlog(owned: Driver) -> Iterator[Backlog]:
 LINES = [{"overlap_policy": "queue_all"}, {"misfire_policy": "catch_up", "catch_up": True}, {}]
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("line", LINES, ids=str)
 @pytest.mark.parametrize(
     "edit",

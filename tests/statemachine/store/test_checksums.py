@@ -77,6 +77,7 @@ def test_lmdb_rejects_a_table_without_the_checksum_layer(driver: Driver) -> None
         transaction.raw.get(b"A", db=transaction.tables.jobs)
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("damage", [(b"value of 3", b"value of 4"), (b"key-3", b"key-0"), (b"key-3", b"key-9")])
 @pytest.mark.parametrize(
     "read",

@@ -11,6 +11,7 @@ from statemachine.reader import StateReader
 from statemachine.store import read_ahead
 from statemachine.store.read_ahead import ReadAhead
 from statemachine.store.tables import create_state, slot_prefix
+from tests.support.marks import long_cases
 
 NAME = f"{slot_prefix(1)}jobs".encode()
 KEYS = [b"key-%040d" % number for number in range(20_000)]
@@ -59,7 +60,8 @@ def test_the_leaves_are_those_that_lmdb_counts(disk, tmp_path):
     assert stat["branch_pages"] > 1
 
 
-@pytest.mark.parametrize("window_pages", [1, 100, 10_000])
+@pytest.mark.slow
+@pytest.mark.parametrize("window_pages", [1, 10_000, *long_cases(100)])
 def test_each_chunk_of_a_snapshot_was_requested_before_it_is_read(disk, tmp_path, hints, monkeypatch, window_pages):
     monkeypatch.setattr(read_ahead, "WINDOW_PAGES", window_pages)
     data = (tmp_path / "data.mdb").read_bytes()
@@ -98,14 +100,16 @@ def test_an_empty_or_unknown_table_needs_no_hint(disk, tmp_path, hints):
     assert hints == []
 
 
-@pytest.mark.parametrize("seed", range(6))
-def test_a_damaged_or_missing_file_raises_nothing(disk, tmp_path, hints, seed):
-    rng, other = random.Random(seed), tmp_path / "other"
-    if seed:
-        data = bytearray((tmp_path / "data.mdb").read_bytes()[: 8 * 2**20])
-        for _ in range(50_000):
-            data[rng.randrange(len(data))] = rng.randrange(256)
-        other.write_bytes(data)
-    with disk.environment.begin() as raw:
-        ReadAhead(other, 4096, NAME).request(raw, rng.choice(KEYS), 40_960)
-    assert len(hints) <= read_ahead.WINDOW_PAGES + 21
+@pytest.mark.slow
+def test_a_damaged_or_missing_file_raises_nothing(disk, tmp_path, hints):
+    for seed in range(6):
+        rng, other = random.Random(seed), tmp_path / "other"
+        if seed:
+            data = bytearray((tmp_path / "data.mdb").read_bytes()[: 8 * 2**20])
+            for _ in range(50_000):
+                data[rng.randrange(len(data))] = rng.randrange(256)
+            other.write_bytes(data)
+        hints.clear()
+        with disk.environment.begin() as raw:
+            ReadAhead(other, 4096, NAME).request(raw, rng.choice(KEYS), 40_960)
+        assert len(hints) <= read_ahead.WINDOW_PAGES + 21

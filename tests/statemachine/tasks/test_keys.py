@@ -71,6 +71,7 @@ def test_a_call_that_has_had_its_turn_passes_on_no_place(shop):
     assert shop.take() == [*others, moved]
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("outcome", ["succeeded", "failed", "lost"])
 @pytest.mark.parametrize("policy", ["allow", "skip", "queue_all"])
 def test_only_the_newest_run_waits_for_the_one_that_executes(shop, policy, outcome):

@@ -13,7 +13,7 @@ from statemachine.model.records import AttemptOutcome
 from statemachine.model.targets import HttpTarget, NoopTarget
 from statemachine.protocol import commands as c
 from statemachine.tasks import poll
-from tests.support.marks import long_cases
+from tests.support.marks import long_cases, slow_cases
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
 from tests.support.statemachine.runs import set_team
 from tests.support.statemachine.tasks import Shop, task
@@ -243,7 +243,7 @@ class History:
                     self.shop.release(run.run_id)
 
 
-@pytest.mark.parametrize("seed", [*range(3), *long_cases(*range(3, 100))])
+@pytest.mark.parametrize("seed", [*slow_cases(0, 1), *long_cases(*range(2, 100))])
 def test_limits_hold_and_no_run_is_lost_in_a_random_history(shop: Shop, seed: int) -> None:
     shop.register(tasks={"a": 1})
     shop.send(c.PutGroup, team="t", name="g", spec=GroupSpec(max_concurrent=2))

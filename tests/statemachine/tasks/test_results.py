@@ -2,6 +2,8 @@
 
 from itertools import count
 
+import pytest
+
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import DAY_S
 from statemachine.model.tasks import is_of_task
@@ -67,6 +69,7 @@ def test_other_events_are_sent_beside_the_one_alert(shop):
     assert stored(shop).alert is None
 
 
+@pytest.mark.slow
 def test_only_the_latest_minutes_are_kept(shop):
     for outcome in ["failed"] + ["succeeded"] * 30:
         call(shop, outcome)
@@ -75,6 +78,7 @@ def test_only_the_latest_minutes_are_kept(shop):
     assert {one.succeeded for one in minutes[:-1]} <= {2, 3}
 
 
+@pytest.mark.slow
 def test_a_run_outlasts_a_long_pause(shop):
     assert shop.send(c.PauseTask, **TASK).code == shop.send(c.ResumeTask, **TASK).code == "unknown_task"
     run_ids = shop.queue()

@@ -14,6 +14,7 @@ from tests.support.statemachine.runs import NOTIFY
 from tests.support.statemachine.tasks import SHOP, Shop, task
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("scans", [0, 1])
 @pytest.mark.parametrize(("policy", "is_busy"), [("skip", False), ("run_once", False), ("skip", True)])
 def test_overdue_ticks_give_way_whether_workers_are_absent_or_busy(
@@ -40,6 +41,7 @@ def release_ticks(shop: Shop, count: int, every_s: int, scans: int) -> list[str]
     return run_ids
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("scans", [0, 1])
 @pytest.mark.parametrize("fields", [{}, {"max_concurrent": 2, "overlap_policy": "queue_all"}, {"group": "g"}])
 @pytest.mark.parametrize("every_s", [14, 40])
@@ -57,6 +59,7 @@ def test_newer_ticks_catch_up_one_at_a_time_behind_overdue_ones(
             shop.report(run_id)
 
 
+@pytest.mark.slow
 def test_catch_up_defers_ticks_during_a_long_absence(shop: Shop) -> None:
     shop.put(first_due_ms=NOW_MS, misfire_policy="catch_up", misfire_grace_s=1)
     assert len(release_ticks(shop, CATCH_UP_PARKED_MAX + 5, 2, scans=1)) == CATCH_UP_PARKED_MAX + 2

@@ -7,6 +7,7 @@ import pytest
 
 from statemachine.store.errors import CorruptState
 from statemachine.upgrade import levelling
+from tests.support.marks import long_cases, slow_cases
 from tests.support.statemachine.driver import scratch_driver
 
 
@@ -35,7 +36,7 @@ def rows_of(state, name):
     return dict(state.cursor(db=getattr(state.tables, name)))
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", [*range(4), *slow_cases(*range(4, 16)), *long_cases(*range(16, 40))])
 def test_any_state_becomes_equal_even_after_an_interruption(seed, monkeypatch):
     random = Random(seed)
     for name, value in (
@@ -62,6 +63,7 @@ def test_any_state_becomes_equal_even_after_an_interruption(seed, monkeypatch):
         assert target.ledger.digest() == source.ledger.digest()
 
 
+@pytest.mark.slow
 def test_few_differences_cost_few_bytes():
     jobs = {number.to_bytes(8): b"x" * 200 for number in range(0, 40_000, 2)}
     later = jobs | {(101).to_bytes(8): b"inserted", (30_000).to_bytes(8): b"changed"}

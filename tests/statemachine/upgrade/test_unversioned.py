@@ -80,6 +80,7 @@ def test_the_result_does_not_depend_on_the_batches(
             assert other.table(name) == converted.table(name), name
 
 
+@pytest.mark.slow
 def test_the_unfinished_runs_end(converted: Driver) -> None:
     before = unfinished_runs(converted)
     assert {run.state for run in before} >= {RunState.QUEUED, RunState.RUNNING, RunState.RETRYING}

@@ -4,6 +4,7 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from itertools import repeat
 from pathlib import Path
 from typing import Any
 
@@ -35,11 +36,13 @@ from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 from statemachine.store.apply_context import WATCHERS
 from statemachine.store.checksums import Ledger
+from statemachine.store.keys import U16
 from statemachine.store.tables import DATABASES_MAX
 from statemachine.store.version_history import write_version
 
 NOW_MS = 1_000_000
 VERSION = bytes((FORMAT_VERSION,))
+BUCKET_KEYS = [U16.pack(bucket) for bucket in range(BUCKETS)]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -164,8 +167,13 @@ class Driver:
         self.apply(RenewSession(now_ms=now_ms, node=node, incarnation=1, renewal=renewal))
 
     def own_all(self, node: str = "n1", epoch: int = 0) -> None:
-        moves = tuple(BucketMove(bucket=bucket, expected_epoch=epoch, node=node) for bucket in range(BUCKETS))
-        self.apply(AssignBuckets(now_ms=NOW_MS, moves=moves))
+        """Give every bucket to a node. Moving one and copying its row is several times faster than moving all."""
+        move = BucketMove(bucket=0, expected_epoch=epoch, node=node)
+        assert self.apply(AssignBuckets(now_ms=NOW_MS, moves=(move,))).reply.codes == ("ok",)
+        with self.machine.begin(write=True) as transaction:
+            buckets = transaction.tables.buckets
+            owner = transaction.get(BUCKET_KEYS[0], db=buckets)
+            transaction.put_all(zip(BUCKET_KEYS, repeat(owner)), db=buckets)
 
     def put(self, job_id: str = "A", **fields: Any) -> Any:
         return self.apply(put_job(job_id, **fields)).reply

@@ -170,6 +170,7 @@ def test_a_lost_run_is_not_repeated_after_its_timeout(owned: Driver, timeout_s: 
     assert (run.state, run.reason, run.attempt) == end
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("max_retries", [0, 2])
 @pytest.mark.parametrize(
     ("outcome", "left_ms", "reason"),

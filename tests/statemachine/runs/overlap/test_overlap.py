@@ -109,6 +109,7 @@ STOPS = {
 }
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize(("cause", "stopped"), [("replace", "cancelled"), ("timeout", "dead"), ("cancel", "cancelled")])
 @pytest.mark.parametrize("outcome", [AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED])
 @pytest.mark.parametrize("took_ms", [SECOND - 1, SECOND])
@@ -195,6 +196,7 @@ def test_a_failure_that_would_have_used_no_retry_is_not_the_last(
     assert report_after_stop(owned, "replace", **report) == expected
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("report", [{}, {"kind": c.FinishUnsent}, {"kind": c.FinishFailed, "answer": "rate_limit"}])
 @pytest.mark.parametrize("cause", ["replace", "timeout"])
 def test_a_stopped_run_does_not_end_before_its_stop(owned: Driver, cause: str, report: dict[str, Any]) -> None:

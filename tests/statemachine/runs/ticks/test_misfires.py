@@ -27,6 +27,7 @@ interruptions = pytest.mark.parametrize("interrupt", [Cluster.stop_for, pause_fo
 JOBS = [{}, {"max_concurrent": 9}, {"group": "g"}, {"target": task(), "run_on": {}}, {"all_nodes": True}]
 
 
+@pytest.mark.each_value_once
 @interruptions
 @pytest.mark.parametrize("fields", JOBS, ids=",".join)
 @pytest.mark.parametrize(
@@ -100,6 +101,7 @@ def test_ticks_that_were_claimed_ahead_are_missed(driver: Driver, policy: str, s
     assert cluster.drain() == started
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("overlap", ["allow", "skip", "replace"])
 @pytest.mark.parametrize("ahead", [0, 9])
 def test_a_missed_tick_catches_up_before_a_punctual_one(driver: Driver, ahead: int, overlap: str) -> None:

@@ -14,6 +14,7 @@ from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.runs import scopes
 from statemachine.store.keys import run_id_of
+from tests.support.marks import long_cases, slow_cases
 from tests.support.statemachine.driver import Driver, fire, put_job, skipped, tick
 from tests.support.statemachine.tasks import task
 from tests.support.statemachine.ticking import GRACE_S, Cluster, ms, one_by_one, second_of
@@ -92,6 +93,8 @@ OBSTACLES = {
     "limit on node runs": Obstacle(ALL_NODES, limit_node_runs, nothing),
 }
 every_obstacle = pytest.mark.parametrize("name", OBSTACLES)
+USUAL = ("node down", "no task worker", "destination down")
+usual_obstacles_first = pytest.mark.parametrize("name", [*USUAL, *slow_cases(*sorted(OBSTACLES.keys() - USUAL))])
 
 
 @pytest.fixture(autouse=True)
@@ -115,6 +118,7 @@ def clear(cluster: Cluster, name: str) -> list[list[int]]:
 # Every obstacle has the same result
 
 
+@pytest.mark.each_value_once
 @every_obstacle
 @pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one"])
 def test_only_the_newest_tick_runs(driver: Driver, name: str, overlap: str) -> None:
@@ -139,7 +143,7 @@ def test_a_node_that_is_down_does_not_use_up_its_team_s_node_runs(
     assert on_n1 == [ms(second) for second in (4, 8, 12, 16)]
 
 
-@every_obstacle
+@usual_obstacles_first
 def test_the_last_tick_outwaits_its_grace_and_window(driver: Driver, name: str) -> None:
     cluster = obstructed(driver, name, misfire_window_s=1)
     cluster.wait(1)
@@ -151,7 +155,7 @@ def test_the_last_tick_outwaits_its_grace_and_window(driver: Driver, name: str) 
     assert cluster.run(1).retries == 0
 
 
-@every_obstacle
+@usual_obstacles_first
 @pytest.mark.parametrize("fields", [{"misfire_policy": "catch_up"}, {"overlap_policy": "queue_all"}], ids=str)
 def test_catch_up_and_queue_all_keep_overdue_runs(driver: Driver, name: str, fields: dict[str, Any]) -> None:
     cluster = obstructed(driver, name, every_s=4, **fields)
@@ -159,7 +163,7 @@ def test_catch_up_and_queue_all_keep_overdue_runs(driver: Driver, name: str, fie
     assert clear(cluster, name) == one_by_one(4, 8, 12)
 
 
-@every_obstacle
+@usual_obstacles_first
 def test_no_displaced_run_starts_if_its_successor_was_fired_ahead(driver: Driver, name: str) -> None:
     """The obstacle ends at the instant of the successor, so that no Fire or scan has seen both."""
     cluster = obstructed(driver, name, every_s=4)
@@ -170,7 +174,7 @@ def test_no_displaced_run_starts_if_its_successor_was_fired_ahead(driver: Driver
     assert clear(cluster, name) == [[8]]
 
 
-@every_obstacle
+@usual_obstacles_first
 def test_a_run_gives_way_while_the_obstacle_lasts_and_nothing_is_fired(driver: Driver, name: str) -> None:
     cluster = obstructed(driver, name, every_s=4)
     cluster.fire(2)
@@ -179,7 +183,7 @@ def test_a_run_gives_way_while_the_obstacle_lasts_and_nothing_is_fired(driver: D
 
 
 @pytest.mark.slow
-@every_obstacle
+@pytest.mark.parametrize("name", [*USUAL, *long_cases(*sorted(OBSTACLES.keys() - USUAL))])
 def test_the_runs_of_a_frequent_job_do_not_pile_up(driver: Driver, name: str) -> None:
     cluster = obstructed(driver, name)
     for _ in range(4):
@@ -208,6 +212,7 @@ def test_an_absent_node_does_not_affect_the_others(driver: Driver) -> None:
 # The grace and the overlap policies
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize(
     ("overlap", "started"),
     [
@@ -262,6 +267,7 @@ def test_the_grace_of_parked_ticks_starts_when_an_edit_lets_them_through(driver:
     assert clear(cluster, "node down") == [[4, 8, 12]]
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("name", ["node down", "destination down", "no task worker", "paused group", "quota"])
 @pytest.mark.parametrize(("grace_s", "started"), [(3, [4, 8]), (2, [8])])
 def test_a_new_grace_counts_from_the_edit(driver: Driver, name: str, grace_s: int, started: list[int]) -> None:
@@ -299,7 +305,7 @@ def test_using_the_previous_success_or_not_does_not_extend_the_grace(driver: Dri
     assert clear(cluster, "node down") == [[8]]
 
 
-@every_obstacle
+@usual_obstacles_first
 @pytest.mark.parametrize("overlap", ["skip", "queue_one"])
 def test_a_run_gives_way_before_it_has_adopted_an_edit(driver: Driver, name: str, overlap: str) -> None:
     cluster = obstructed(driver, name, every_s=4, overlap_policy=overlap)
@@ -336,6 +342,7 @@ QUEUES: dict[str, tuple[dict[str, Any], Step]] = {
 }
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one", "replace"])
 @pytest.mark.parametrize("queue", QUEUES)
 def test_a_standing_queue_does_not_starve_a_frequent_job(driver: Driver, queue: str, overlap: str) -> None:
@@ -383,7 +390,7 @@ def test_only_a_tick_takes_the_place_of_an_overdue_run(driver: Driver, request_r
     assert [run.run_id for run in cluster.unfinished() if run.place_ms == ms(4)] == [cluster.run(8).run_id]
 
 
-@pytest.mark.parametrize("overlap", ["allow", "skip", "queue_one"])
+@pytest.mark.parametrize("overlap", ["allow", *slow_cases("skip", "queue_one")])
 def test_the_newest_tick_is_first_when_its_destination_returns(driver: Driver, overlap: str) -> None:
     cluster = obstructed(driver, "destination down", every_s=4, overlap_policy=overlap)
     cluster.wait(5)
@@ -521,6 +528,7 @@ def test_a_refused_retry_is_kept(driver: Driver, status: int) -> None:
     assert sorted(second for together in clear(cluster, "429") for second in together) == [4, 12]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("status", "state"), [(429, RunState.SKIPPED), (503, RunState.DEAD)])
 def test_a_run_in_a_long_backoff_gives_way_when_the_last_tick_is_due(driver: Driver, status: int, state: Any) -> None:
     cluster = Cluster(driver, every_s=20, max_retries=0, outage_retries=9, backoff_base_s=300, **HTTP)
@@ -550,6 +558,7 @@ def test_the_node_runs_of_a_redriven_tick_are_kept(driver: Driver) -> None:
     assert cluster.run(4).state is RunState.RUNNING
 
 
+@pytest.mark.slow
 def test_a_redrive_that_is_using_its_outage_retries_is_kept(driver: Driver) -> None:
     cluster = Cluster(driver, every_s=4, max_retries=0, outage_retries=99, **HTTP)
     cluster.status = 503
@@ -606,6 +615,7 @@ def test_the_backlog_of_an_absent_node_is_bounded(driver: Driver, monkeypatch: p
 # Pauses
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("name", ["node down", "no task worker", "paused group", "429", "one of all_nodes down"])
 @pytest.mark.parametrize("overlap", ["allow", "skip"])
 def test_a_resume_keeps_the_held_run(driver: Driver, name: str, overlap: str) -> None:
@@ -630,6 +640,7 @@ def test_a_long_jitter_is_spent_on_a_timer(driver: Driver, overlap: str, jitter_
     assert cluster.run(1).state is state
 
 
+@pytest.mark.slow
 def test_a_tick_that_waits_for_its_jitter_starts_with_the_edited_definition(driver: Driver) -> None:
     cluster = Cluster(driver, jitter_s=3600)
     run = c.FireRun(due_ms=ms(1), release_ms=ms(101))
