@@ -8,6 +8,7 @@ import pytest
 
 from raftlog.base.interface import LogStatus, Role
 from raftlog.replica.disk_latency import MEMORY_S
+from tests.support.marks import long_cases
 from tests.support.raftlog.machine import Plan
 from tests.support.raftlog.simulator import Simulator
 
@@ -65,7 +66,7 @@ def start_load(cluster: Simulator) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit_s", [0.4, 0.7, 1.4, 3.0, 6.0])
+@pytest.mark.parametrize("commit_s", [0.4, 1.4, 6.0, *long_cases(0.7, 3.0)])
 def test_leader_stays_and_commits_when_all_disks_become_slow(cluster: Simulator, commit_s: float) -> None:
     start_load(cluster)
     leaders = dict(cluster.checker.leaders)
@@ -91,6 +92,7 @@ def test_members_with_slow_disks_elect_a_leader_and_replace_it(cluster: Simulato
     assert len(cluster.checker.leaders) == 2
 
 
+@pytest.mark.slow
 def test_fast_candidate_waits_for_the_vote_of_a_slow_member(cluster: Simulator) -> None:
     leader = start_load(cluster)
     slow_down(cluster, 3.0, next(name for name in cluster.members if name != leader))

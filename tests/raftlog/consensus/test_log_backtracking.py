@@ -105,6 +105,7 @@ def test_lagging_follower_catches_up_after_one_rejection(bench: Bench, prepare: 
     assert_catches_up_after_one_rejection(bench)
 
 
+@pytest.mark.slow
 def test_only_the_first_of_many_rejections_is_handled(bench: Bench) -> None:
     """A busy leader sends more appends before it receives the first rejection."""
     diverged(bench)

@@ -88,6 +88,7 @@ def test_default_map_exceeds_the_file_system(tmp_path: Path) -> None:
     assert map_bytes_for(tmp_path / "not" / "created") > shutil.disk_usage(tmp_path).total
 
 
+@pytest.mark.slow
 def test_default_map_fits_a_limited_address_space(tmp_path: Path) -> None:
     script = f"""
 import pathlib, resource

@@ -22,7 +22,7 @@ from statemachine.protocol.codec import decode_session, encode
 from statemachine.reader import StateReader
 from statemachine.store.tables import CLOCK_KEY, State
 from statemachine.upgrade.member import StateConverter
-from tests.support.marks import long_cases
+from tests.support.marks import long_cases, slow_cases
 from tests.support.upgrade.data_sets import NAMES as FORMATS
 from tests.support.upgrade.data_sets import DataSet
 
@@ -109,7 +109,7 @@ class Members:
             self.stop(name)
 
 
-@pytest.fixture(params=FORMATS)
+@pytest.fixture(params=[FORMATS[-1], *slow_cases(*FORMATS[:-1])])
 def members(request, tmp_path):
     with closing(Members(tmp_path, request.param)) as opened:
         yield opened

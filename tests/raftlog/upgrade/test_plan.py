@@ -75,8 +75,12 @@ def test_wait(reports, missing, reason):
     assert reason in action.reason
 
 
-@pytest.mark.parametrize("seed", range(300))
-def test_only_the_furthest_state_is_committed_whoever_is_reachable(seed):
+def test_only_the_furthest_state_is_committed_whoever_is_reachable():
+    for seed in range(300):
+        upgrade_in_a_random_order(seed)
+
+
+def upgrade_in_a_random_order(seed):
     random = Random(seed)
     members = tuple("abcde"[: random.choice((1, 2, 3, 4, 5))])
     learners = tuple("xy"[: random.randint(0, 2)])
