@@ -71,11 +71,17 @@ class MemoryCluster:
     """The broken links: none."""
 
     def __init__(
-        self, root: Path, executors: Callable[[str], Mapping[str, Executor]], *, epoch_ms: int, **settings: Any
+        self,
+        root: Path,
+        executors: Callable[[str], Mapping[str, Executor]],
+        *,
+        epoch_ms: int,
+        size: int = len(NAMES),
+        **settings: Any,
     ) -> None:
         """`executors` returns the executors of a node by target type. `epoch_ms` is the wall clock at time 0.
 
-        `settings` are fields of the members' NodeConfig.
+        `size` is the number of members, at most three. `settings` are fields of the members' NodeConfig.
         """
         self.settings = settings
         self.notifications: list[Notification] = []
@@ -97,7 +103,7 @@ class MemoryCluster:
         self.term = 1
         self.quorum_since_s = 0.0
         self.leader: str | None = NAMES[0]
-        self.nodes = {name: MemoryNode(name, self) for name in NAMES}
+        self.nodes = {name: MemoryNode(name, self) for name in NAMES[:size]}
         self._client_process = Process("clients")
         self._worker_process = Process("workers")
         for node in self.nodes.values():
@@ -143,7 +149,7 @@ class MemoryCluster:
         async def work() -> None:
             await Worker(
                 config=NodeConfig(node=name, http="", raft="", tags={"host": name}),
-                addresses=[f"{member}:80" for member in NAMES],
+                addresses=[f"{member}:80" for member in self.nodes],
                 connect=connect,
                 executors=self.executors(node),
                 clock=SimulatedClock(self.loop, self.epoch_ms, rate=1.0, offset_s=0.0, booted_s=1000.0),
@@ -362,7 +368,7 @@ class MemoryNode(Proposer):
             applied_index=index,
             last_index=index,
             quorum=leader is not None,
-            members=NAMES,
+            members=tuple(self._cluster.nodes),
         )
 
     @property

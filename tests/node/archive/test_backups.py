@@ -46,6 +46,7 @@ async def test_scheduled_backups_copy_each_file_once_and_keep_it_while_listed(ba
         assert copies_in(tmp_path) == expected
 
 
+@pytest.mark.slow
 async def test_manual_backup_is_verified_and_restored_with_its_history(
     backend: Backend, api: TestClient, tmp_path: Path
 ) -> None:

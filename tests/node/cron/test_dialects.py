@@ -15,6 +15,7 @@ import pytest
 
 from node.cron.schedule import InvalidSchedule, ScheduleSpec, compile_schedule
 from node.cron.validate import validate_expression
+from tests.support.marks import slow_cases
 
 NAMES = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"]
 START = datetime(2027, 1, 1, tzinfo=UTC)
@@ -119,7 +120,7 @@ def sample(rng: random.Random, dialect: str) -> tuple[str, list[int]]:
     return text, list(islice(ticks, TICKS))
 
 
-@pytest.mark.parametrize("dialect", ["Quartz", "Spring", "AWS EventBridge"])
+@pytest.mark.parametrize("dialect", ["Quartz", *slow_cases("Spring", "AWS EventBridge")])
 def test_advice_has_the_ticks_of_the_dialect(dialect: str) -> None:
     rng, advised = random.Random(1), 0
     for _ in range(150):

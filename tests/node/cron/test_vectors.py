@@ -36,21 +36,22 @@ def ticks(expression: str, tz: str, start_ms: int, count: int) -> list[str]:
     return found
 
 
-@pytest.mark.parametrize("case", [c for c in CASES if "reject" not in c], ids=lambda c: c["id"])
-def test_reported_case_has_the_expected_ticks(case: dict[str, Any]) -> None:
-    start_ms = parse_run_at(case["start_utc"], "UTC")
-    assert ticks(case["expr"], case["tz"], start_ms, len(case["expect_utc"])) == case["expect_utc"], case["why"]
+def test_reported_cases_have_the_expected_ticks() -> None:
+    for case in [case for case in CASES if "reject" not in case]:
+        found = ticks(case["expr"], case["tz"], parse_run_at(case["start_utc"], "UTC"), len(case["expect_utc"]))
+        assert found == case["expect_utc"], (case["id"], case["why"])
 
 
-@pytest.mark.parametrize("case", [c for c in CASES if "reject" in c], ids=lambda c: c["id"])
-def test_reported_invalid_case_is_rejected_with_a_valid_suggestion(case: dict[str, Any]) -> None:
-    with pytest.raises(InvalidSchedule) as error:
-        schedule(case["expr"], case["tz"])
-    assert error.value.field == "schedule"
-    if error.value.suggestion is not None:
-        assert schedule(error.value.suggestion, case["tz"]).next(0) is not None
-        assert error.value.suggestion in str(error.value)
-    assert len(str(error.value)) < 1000
+def test_reported_invalid_cases_are_rejected_with_a_valid_suggestion() -> None:
+    for case in [case for case in CASES if "reject" in case]:
+        with pytest.raises(InvalidSchedule) as error:
+            schedule(case["expr"], case["tz"])
+            pytest.fail(f"{case['id']} was accepted")
+        assert error.value.field == "schedule", case["id"]
+        if error.value.suggestion is not None:
+            assert schedule(error.value.suggestion, case["tz"]).next(0) is not None
+            assert error.value.suggestion in str(error.value)
+        assert len(str(error.value)) < 1000
 
 
 @pytest.mark.slow

@@ -68,6 +68,7 @@ def test_changes_of_one_zone_are_days_apart() -> None:
             at_s = segment.end_s
 
 
+@pytest.mark.slow
 def test_offsets_and_changes_are_whole_minutes_since_1973() -> None:
     for name in sorted(zone_names()):
         segment = named(name).segment_at(instant(1973))

@@ -1,4 +1,4 @@
-"""Missed ticks are reported with the commands that run them, until something has. Three nodes, in virtual time."""
+"""Missed ticks are reported with the commands that run them, until something has. In virtual time."""
 
 import json
 import shlex
@@ -17,7 +17,7 @@ from node.base.clock import instant, rfc3339
 from node.interface.errors import Overloaded
 from node.service.core.reads import Reads
 from tests.support.node.explanations import SlowTarget
-from tests.support.node.memory_cluster import EPOCH_MS
+from tests.support.node.memory_cluster import EPOCH_MS, three_nodes
 
 pytestmark = pytest.mark.slow
 
@@ -95,8 +95,8 @@ class Cluster(MemoryCluster):
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    with closing(Cluster(tmp_path)) as started:
+def cluster(tmp_path: Path, size: int) -> Iterator[Cluster]:
+    with closing(Cluster(tmp_path, size=size)) as started:
         yield started
 
 
@@ -104,6 +104,7 @@ def commands_in(report: Any) -> dict[str, list[str]]:
     return {job["name"]: job["missed"]["commands"] for job in report["jobs"]}
 
 
+@three_nodes
 @pytest.mark.parametrize("paused_at", [4, 19], ids=["unfired", "fired ahead"])
 def test_a_cluster_pause_is_reported_by_the_resume_the_health_and_a_notification(
     cluster: Cluster, paused_at: int
@@ -183,6 +184,7 @@ def test_a_name_cannot_change_the_command(cluster: Cluster) -> None:
     assert commands_in(cluster.pause(4, 30)) == {"a; $(b) 'c'": [backfill(20, 20, hostile.removeprefix("jobs/"))]}
 
 
+@three_nodes
 def test_an_outage_is_reported(cluster: Cluster) -> None:
     job = cluster.create(**THRICE)
     for node in cluster.nodes:
@@ -297,7 +299,7 @@ def test_a_manual_run_makes_up_for_a_one_off_job(cluster: Cluster) -> None:
 
 
 def test_an_archived_backfill_run_still_counts(tmp_path: Path) -> None:
-    with closing(Cluster(tmp_path, archive=ARCHIVE)) as cluster:
+    with closing(Cluster(tmp_path, size=1, archive=ARCHIVE)) as cluster:
         job = cluster.create(**THRICE)
         cluster.pause(4, 50)
         cluster.follow(job, backfill(20, 30))

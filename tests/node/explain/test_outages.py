@@ -11,7 +11,7 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.base.clock import instant
 from statemachine.model.limits import LAST_TICKS_MAX
 from tests.support.node.explanations import ExplainedCluster, SlowTarget, codes, finding
-from tests.support.node.memory_cluster import EPOCH_MS
+from tests.support.node.memory_cluster import EPOCH_MS, three_nodes
 
 pytestmark = pytest.mark.slow
 
@@ -32,8 +32,8 @@ def down(monkeypatch: pytest.MonkeyPatch) -> set[str]:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[ExplainedCluster]:
-    with closing(ExplainedCluster(tmp_path)) as started:
+def cluster(tmp_path: Path, size: int) -> Iterator[ExplainedCluster]:
+    with closing(ExplainedCluster(tmp_path, size)) as started:
         started.run(3)
         yield started
 
@@ -103,6 +103,7 @@ def test_skipped_ticks_are_explained_while_they_are_recent(
     assert codes(cluster.explain(job)) == []
 
 
+@three_nodes
 def test_ticks_that_a_cluster_outage_skipped_are_explained(cluster: ExplainedCluster) -> None:
     job = cluster.create(misfire_policy="skip", misfire_grace_s=2)
     for node in cluster.nodes:

@@ -15,7 +15,7 @@ from statemachine.model.job_spec import Notify
 from statemachine.model.records import RunState
 from tests.support.node.explanations import ExplainedCluster, codes, finding
 from tests.support.node.jobs import job_request
-from tests.support.node.memory_cluster import EPOCH_MS
+from tests.support.node.memory_cluster import EPOCH_MS, three_nodes
 
 pytestmark = pytest.mark.slow
 
@@ -23,8 +23,8 @@ DAY_MS = 86_400_000
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[ExplainedCluster]:
-    with closing(ExplainedCluster(tmp_path)) as started:
+def cluster(tmp_path: Path, size: int) -> Iterator[ExplainedCluster]:
+    with closing(ExplainedCluster(tmp_path, size)) as started:
         started.run(3)
         yield started
 
@@ -87,6 +87,7 @@ def test_tick_created_before_a_pause_is_not_promised(cluster: ExplainedCluster) 
     assert codes(cluster.explain(job, at_ms=EPOCH_MS + 5000)) == ["cluster_paused"]
 
 
+@three_nodes
 def test_outage_explains_misfires_and_late_runs(cluster: ExplainedCluster) -> None:
     policies = ("skip", "catch_up")
     skips, catches_up = (cluster.create(policy, misfire_policy=policy, misfire_grace_s=2) for policy in policies)
@@ -99,6 +100,7 @@ def test_outage_explains_misfires_and_late_runs(cluster: ExplainedCluster) -> No
     assert codes(cluster.explain(skips, at_ms=EPOCH_MS + 60_000)) == []
 
 
+@three_nodes
 def test_absent_node_explains_misfires(cluster: ExplainedCluster) -> None:
     job = cluster.create(run_on={"host": "n3"}, misfire_grace_s=3)
     cluster.crash("n3", 30)
@@ -184,6 +186,7 @@ def test_a_delete_supersedes_a_waiting_tick_but_an_update_does_not(cluster: Expl
     assert codes(cluster.explain(deleted, run_id=cluster.runs(deleted)[0].run_id)) == ["job_deleted"]
 
 
+@three_nodes
 def test_lost_node(cluster: ExplainedCluster) -> None:
     job = cluster.create(schedule="@every 1h", takes_s=100, delivery="at_most_once", lease_s=15, run_on={"host": "n3"})
     run = cluster.ask(lambda api: api.jobs.run_now(job))
@@ -197,6 +200,7 @@ def test_lost_node(cluster: ExplainedCluster) -> None:
     assert found.findings[0].commands == [f"horae run redrive {run.run_id}"]
 
 
+@three_nodes
 def test_timeouts_retries_and_pause_on_failure(cluster: ExplainedCluster) -> None:
     slow = {"takes_s": 100, "schedule": "@every 1h"}
     jobs = [
@@ -216,6 +220,7 @@ def test_timeouts_retries_and_pause_on_failure(cluster: ExplainedCluster) -> Non
     assert {found.severity for found in (retries, pauses, overruns, everywhere)} == {"error"}
 
 
+@three_nodes
 def test_all_nodes_job_without_its_nodes(cluster: ExplainedCluster) -> None:
     nowhere = cluster.create("nowhere", all_nodes=True, run_on={"host": "mars"})
     job = cluster.create(all_nodes=True, misfire_grace_s=8)
@@ -228,6 +233,7 @@ def test_all_nodes_job_without_its_nodes(cluster: ExplainedCluster) -> None:
     assert {run.state for run in on_n3} == {RunState.SKIPPED, RunState.QUEUED}
 
 
+@three_nodes
 def test_run_that_was_reassigned_before_it_started(cluster: ExplainedCluster) -> None:
     job = cluster.create(schedule=None, run_at=instant(EPOCH_MS + 6000), delivery="at_most_once", misfire_grace_s=600)
     cluster.run(2.5)

@@ -90,6 +90,7 @@ async def test_another_team_gains_nothing_from_the_name_of_a_worker(
     assert await (await connect(member, own)).open(8) == "ok"
 
 
+@pytest.mark.each_value_once
 @pytest.mark.slow
 @pytest.mark.parametrize("owner", ["v", None])
 @pytest.mark.parametrize("name", [NAME, "n2-w1"])

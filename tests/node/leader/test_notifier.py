@@ -19,6 +19,7 @@ from node.leader.notifier import ALERTS_MAX, DELIVERIES_MAX, RECEIVER_MAX
 from node.service.secrets import SecretRequest
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import Role
+from tests.support.marks import long_cases
 from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 from tests.support.node.leader import URL, create_dead_runs, open_session
 from tests.support.node.notifier import Receiver, loop_of, outbox, run_step
@@ -168,7 +169,7 @@ async def test_delivery_interrupted_by_shutdown_stays_in_the_outbox(idle: LiveNo
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", [0, 1, *long_cases(2, 3, 4)])
 async def test_no_notification_is_lost_across_crashes_and_lost_responses(idle: LiveNode, seed: int) -> None:
     """Each notification is delivered at least once, always with the same id, and the outbox ends up empty."""
     rng, receiver = Random(seed), Receiver()
@@ -197,6 +198,7 @@ async def test_no_notification_is_lost_across_crashes_and_lost_responses(idle: L
     assert len(taken) == len(names)
 
 
+@pytest.mark.slow
 async def test_hanging_receivers_of_one_team_leave_capacity_for_others(idle: LiveNode) -> None:
     receiver = Receiver()
     for number in range(DELIVERIES_MAX):

@@ -253,6 +253,7 @@ async def test_unreleased_retry_is_repaired_logged_and_counted(
     assert 'horae_runs_healed_total{what="timer"} 1.0' in text and 'horae_runs_healed_total{what="claim"} 0.0' in text
 
 
+@pytest.mark.slow
 async def test_unenforced_deadline_is_repaired(idle: LiveNode) -> None:
     """The run has a 30 s start deadline, and the only node is draining."""
     idle.clock.stop()
@@ -295,6 +296,7 @@ async def test_repair_without_a_response_is_retried(idle: LiveNode) -> None:
     assert state_of(idle, run_id) is not RunState.RETRYING
 
 
+@pytest.mark.slow
 async def test_follower_repairs_nothing(idle: LiveNode) -> None:
     run_id = await failed_run(idle)
     idle.log.role = Role.FOLLOWER
@@ -302,6 +304,7 @@ async def test_follower_repairs_nothing(idle: LiveNode) -> None:
     assert state_of(idle, run_id) is RunState.RETRYING
 
 
+@pytest.mark.slow
 async def test_healthy_cluster_needs_no_repair(idle: LiveNode) -> None:
     now_ms = idle.clock.wall_ms()
     idle.log.apply([open_session("n1", now_ms=now_ms)])

@@ -3,6 +3,8 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
+import pytest
+
 from node.base.context import NodeContext
 from node.base.right_of_way import RightOfWay
 from node.leader.retention import JOB_COST, STEP_COST_MAX, RetentionLoop, RetentionScan
@@ -149,6 +151,7 @@ async def test_deleted_job_loses_its_history_and_then_its_definition(idle: LiveN
         assert view.counters().runs_pruned == 1
 
 
+@pytest.mark.slow
 async def test_low_disk_frees_deleted_jobs_before_the_scan_reaches_them(idle: LiveNode) -> None:
     loop = loop_of(idle)
     create_dead_runs(idle, "Z")

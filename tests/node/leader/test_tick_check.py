@@ -1,4 +1,4 @@
-"""The check of next ticks, on three in-memory nodes in virtual time."""
+"""The check of next ticks, on an in-memory cluster in virtual time."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -21,7 +21,7 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
 from tests.support.marks import long_cases
 from tests.support.node.jobs import job_request
-from tests.support.node.memory_cluster import EPOCH_MS, NAMES, MemoryCluster
+from tests.support.node.memory_cluster import EPOCH_MS, NAMES, MemoryCluster, three_nodes
 
 pytestmark = pytest.mark.slow
 
@@ -80,8 +80,8 @@ class Cluster(MemoryCluster):
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    with closing(Cluster(tmp_path)) as cluster:
+def cluster(tmp_path: Path, size: int) -> Iterator[Cluster]:
+    with closing(Cluster(tmp_path, size=size)) as cluster:
         cluster.run(2)
         yield cluster
         invariants.check(cluster)
@@ -106,6 +106,7 @@ def go_ahead_and_return(cluster: Cluster, ahead_s: int) -> None:
 # A wrong time
 
 
+@three_nodes
 @pytest.mark.parametrize("ahead_s", [HOUR_S, *long_cases(90, YEAR_S)])
 def test_frequent_jobs_resume_within_seconds_after_a_wrong_time(cluster: Cluster, ahead_s: int) -> None:
     variants: list[dict[str, Any]] = [
@@ -140,6 +141,7 @@ def test_ticks_run_once_when_the_wrong_time_comes_for_real(cluster: Cluster) -> 
     assert ticks == Counter(range(early[0] - 6000, early[-1] + 12_001, 2000))
 
 
+@three_nodes
 def test_pruned_ticks_do_not_run_again_when_clocks_that_were_always_fast_are_corrected(cluster: Cluster) -> None:
     jobs = [cluster.create(f"j{every}", schedule=f"@every {every}s", keep_runs=1) for every in (4, 30)]
     cluster.run(158)
@@ -260,6 +262,7 @@ def use_rules(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     clear_caches()
 
 
+@three_nodes
 @pytest.mark.parametrize(
     ("before", "after", "shift_s"), [(OLD_RULES, NEW_RULES, -HOUR_S), (NEW_RULES, OLD_RULES, HOUR_S)]
 )
@@ -283,6 +286,7 @@ def test_next_ticks_follow_new_rules(cluster: Cluster, use_rules: Any, before: s
     assert [cluster.ticks(job_id) for job_id in (daily, paused, local)] == [[old[daily] + shift_s * 1000]] * 3
 
 
+@three_nodes
 def test_tick_that_ran_at_its_old_time_does_not_run_at_its_new_time(cluster: Cluster, use_rules: Any) -> None:
     use_rules(NEW_RULES)
     job_id = cluster.create("daily", schedule="1 19 * * *", tz=VANCOUVER)
@@ -292,6 +296,7 @@ def test_tick_that_ran_at_its_old_time_does_not_run_at_its_new_time(cluster: Clu
     assert (cluster.ticks(job_id), cluster.next_ms(job_id)) == ([at(60)], at(60 + 25 * HOUR_S))
 
 
+@three_nodes
 def test_tick_whose_new_time_has_passed_is_not_lost(cluster: Cluster, use_rules: Any) -> None:
     use_rules(OLD_RULES)
     skipping = cluster.create("skipping", schedule="5 19 * * *", tz=VANCOUVER)
@@ -308,6 +313,7 @@ def test_tick_whose_new_time_has_passed_is_not_lost(cluster: Cluster, use_rules:
     assert cluster.read(lambda view: view.tick_index().wrong_next_ticks()) == 0
 
 
+@three_nodes
 def test_mixed_rules_are_reported_and_no_tick_runs_twice(cluster: Cluster, use_rules: Any) -> None:
     use_rules(NEW_RULES)
     soon = cluster.create("soon", schedule="1 19 * * *", tz=VANCOUVER)

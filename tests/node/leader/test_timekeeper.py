@@ -111,6 +111,7 @@ def test_idle_cluster_logs_its_time_every_eight_seconds(cluster: Cluster) -> Non
     assert cluster.entries == 10
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("nodes", [(), ("n1", "n2"), ("n2", "n3")], ids=["all", "with leader", "followers"])
 @pytest.mark.parametrize("by_ms", JUMPS_MS)
 def test_short_jump_raises_an_alarm_and_moves_nothing(cluster: Cluster, by_ms: int, nodes: tuple[str, ...]) -> None:
@@ -130,6 +131,7 @@ def test_staggered_jumps_of_different_sizes_are_not_accepted(cluster: Cluster) -
     assert cluster.jump is not None
 
 
+@pytest.mark.each_value_once
 @pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @pytest.mark.parametrize("by_ms", [3000, -10_000, YEAR])
@@ -217,6 +219,7 @@ def test_long_outage_resumes_unattended_despite_one_wrong_clock(
     assert cluster.jump is None
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("leader", ["n1", "n2"])
 @pytest.mark.parametrize("remedy", ["correct the clock", "start the third member"])
 @pytest.mark.parametrize(("outage_ms", "wrong_ms"), [(8000, -20_000), (60_000, -20_000), (24 * HOUR, -HOUR)])

@@ -12,7 +12,7 @@ from node.policy.moved_ticks import MovingSpec, compile_moving
 from node.policy.resources import CalendarRequest, calendar_of
 from node.policy.validation import admit
 from statemachine.model.records import TickMoves
-from tests.support.marks import long_cases
+from tests.support.marks import long_cases, slow_cases
 from tests.support.node.jobs import job_request
 from tests.support.node.move_oracle import WEEKDAYS, Rules, instant_ms
 
@@ -32,7 +32,7 @@ def first_runs(spec: MovingSpec, after: str, count: int) -> list[str]:
     return found
 
 
-@pytest.mark.parametrize("seed", [*range(40), *long_cases(*range(40, 400))])
+@pytest.mark.parametrize("seed", [*range(5), *slow_cases(*range(5, 20)), *long_cases(*range(20, 400))])
 def test_ticks_are_those_of_the_model(seed: int) -> None:
     random = Random(seed)
     first = date(2027, random.choice((1, 2, 3, 8, 9)), 1)

@@ -37,6 +37,7 @@ async def archiving(tmp_path: Path, endpoint: str) -> AsyncIterator[LiveNode]:
         await task
 
 
+@pytest.mark.slow
 async def test_log_is_read_from_s3_after_the_local_copy_is_deleted(
     archiving: LiveNode, endpoint: str, tmp_path: Path
 ) -> None:

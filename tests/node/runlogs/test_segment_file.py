@@ -35,16 +35,16 @@ def test_appended_logs_are_readable_after_reopening(path: Path) -> None:
     assert path.read_bytes() == WHOLE and segment.size == len(WHOLE)
 
 
-@pytest.mark.parametrize("length", range(len(WHOLE) + 1))
-def test_crash_at_any_byte_loses_only_the_incomplete_record(path: Path, length: int) -> None:
-    path.write_bytes(WHOLE[:length])
-    segment = Segment(path)
-    whole = sum(end <= length for end in ENDS[1:])
-    assert content(segment) == dict(LOGS[:whole])
-    assert segment.is_torn == (length not in (0, *ENDS))
-    if not segment.is_torn:
-        segment.append([("z.1", b"more")])
-        assert content(Segment(path)) == dict([*LOGS[:whole], ("z.1", b"more")])
+def test_crash_at_any_byte_loses_only_the_incomplete_record(path: Path) -> None:
+    for length in range(len(WHOLE) + 1):
+        path.write_bytes(WHOLE[:length])
+        segment = Segment(path)
+        whole = sum(end <= length for end in ENDS[1:])
+        assert content(segment) == dict(LOGS[:whole]), length
+        assert segment.is_torn == (length not in (0, *ENDS))
+        if not segment.is_torn:
+            segment.append([("z.1", b"more")])
+            assert content(Segment(path)) == dict([*LOGS[:whole], ("z.1", b"more")])
 
 
 @given(offset=st.integers(0, len(WHOLE) - 1), value=st.integers(0, 255))

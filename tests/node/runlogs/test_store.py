@@ -308,6 +308,7 @@ async def test_setting_decides_how_much_is_kept(tmp_path: Path, setting_mib: int
     assert await followed(logs) == log.head + log.tail
 
 
+@pytest.mark.slow
 async def test_slow_readers_hold_little_memory_and_learn_of_a_deletion(logs: RunLogs) -> None:
     write_log(logs, RUN_ID, bytes(10 * MIB))
     await logs.flush()

@@ -31,6 +31,7 @@ def test_truncation_marker_shows_the_omitted_byte_count() -> None:
     assert truncation_marker(0) == b""
 
 
+@pytest.mark.slow
 def test_largest_log_round_trips() -> None:
     longest = TruncatedLog(head=b"h" * HEAD_BYTES_MAX, tail=b"t" * TAIL_BYTES_MAX, cut_bytes=10**14)
     assert decode_log(encode_log(longest)) == longest

@@ -11,6 +11,7 @@ from random import Random
 import pytest
 
 from node.runner.concurrency_limit import WINDOW_INITIAL, ConcurrencyLimit
+from tests.support.marks import slow_cases
 
 LARGE = 100_000
 SLOTS = 1792
@@ -192,12 +193,14 @@ def test_recurring_calls_to_fast_and_slow_paths_start_on_time(schedules: list[tu
     assert longest_delay_s(calls) < 2.1
 
 
+@pytest.mark.slow
 def test_the_limit_grows_quickly_and_is_remembered() -> None:
     network = Network()
     assert longest_delay_s(network.run(burst(10_000), 0.2)) < 1.5
     assert longest_delay_s(network.run(burst(10_000), 0.2)) < 0.5
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("wall_s", PHASES_S)
 @pytest.mark.parametrize("nodes", [1, 3, 5])
 @pytest.mark.parametrize(("workers", "work"), [(4, 0.1), (4, lambda _, rng: rng.expovariate(10)), (16, 0.3)])
@@ -207,6 +210,8 @@ def test_a_small_server_is_kept_busy_with_a_short_queue(wall_s: float, nodes: in
     assert wait_s(calls, 0.9) < 2
 
 
+@pytest.mark.slow
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("wall_s", PHASES_S)
 @pytest.mark.parametrize("skew_s", [0.3, 1, 5])
 @pytest.mark.parametrize("work", [0.1, lambda _, rng: rng.expovariate(10)])
@@ -218,7 +223,7 @@ def test_probes_correct_a_node_that_took_the_queue_of_others_for_the_base_latenc
     assert wait_s(calls[8000:], 0.9) < 2
 
 
-@pytest.mark.parametrize("wall_s", PHASES_S)
+@pytest.mark.parametrize("wall_s", [PHASES_S[0], *slow_cases(*PHASES_S[1:])])
 def test_a_steady_overload_waits_on_the_nodes(wall_s: float) -> None:
     calls = Network(4, wall_s=wall_s).run(steady(50, 120), 0.1)
     assert busy_share(calls, 4) > 0.9 and wait_s(calls, 0.9) < 2
@@ -240,6 +245,7 @@ def slowing(ramp_s: float) -> Work:
     return lambda call, _: 0.05 + 7.95 * min(call.sent_s / ramp_s, 1)
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("wall_s", PHASES_S)
 @pytest.mark.parametrize(
     ("nodes", "times_s", "ramp_s"),
@@ -260,7 +266,7 @@ def test_calls_to_a_large_server_that_slows_down_start_within_three_times_its_la
     assert max(call.delay_s / call.work_s for call in calls) < 3
 
 
-@pytest.mark.parametrize("wall_s", PHASES_S)
+@pytest.mark.parametrize("wall_s", [PHASES_S[0], *slow_cases(*PHASES_S[1:])])
 def test_the_queue_of_an_earlier_burst_does_not_explain_a_slowdown(wall_s: float) -> None:
     network = Network(4, skew_s=0, wall_s=wall_s)
     network.run(burst(1000), 0.1)
@@ -269,6 +275,7 @@ def test_the_queue_of_an_earlier_burst_does_not_explain_a_slowdown(wall_s: float
     assert max(call.delay_s / call.work_s for call in network.run(steady(15, 125), slowing(30))) < 3
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("work_s", [0.02, 0.2, 2])
 @pytest.mark.parametrize("is_in_front", [False, True])
 def test_refused_calls_do_not_delay_the_others(work_s: float, is_in_front: bool) -> None:

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from executor.base.interface import Outcome, OutcomeKind
 from statemachine.model.targets import HttpTarget
 from tests.support.marks import example_count
+from tests.support.node.memory_cluster import three_nodes
 from tests.support.node.site import DOWN, OK, RESET, Site, refusal
 
 pytestmark = pytest.mark.slow
@@ -23,8 +24,8 @@ QUICK = {"backoff_base_s": 0.2, "backoff_max_s": 0.5, "lease_s": 10, "timeout_s"
 
 
 @pytest.fixture
-def site(tmp_path):
-    with closing((created := Site(tmp_path)).cluster):
+def site(tmp_path, size):
+    with closing((created := Site(tmp_path, size)).cluster):
         yield created
 
 
@@ -77,6 +78,7 @@ def test_resets_do_not_use_up_the_places_of_a_group(site, failure):
     assert len(site.delivered) == 600
 
 
+@three_nodes
 def test_locked_call_whose_node_is_lost_is_not_repeated_before_its_timeout(site):
     site.call_s = 100
     site.create(1, overlap_policy="skip", timeout_s=200)
@@ -124,7 +126,7 @@ def run_beside(subject, script, neighbours):
     counted = Counter()
     definitions = {"subject0": subject} | {f"other{number}-0": job for number, (job, _) in enumerate(neighbours)}
     loops = {f"other{number}-0": loop for number, (_, loop) in enumerate(neighbours)}
-    with TemporaryDirectory() as root, closing((site := Site(Path(root))).cluster):
+    with TemporaryDirectory() as root, closing((site := Site(Path(root), size=3)).cluster):
 
         def answer(call):
             position = site.calls[call.job_id] - 1

@@ -13,16 +13,19 @@ from node.runner.concurrency_limit import WINDOW_INITIAL
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import CancelRun
+from tests.support.node.memory_cluster import three_nodes
 from tests.support.node.site import DOWN, OK, Site, refusal
 from tests.support.statemachine.runs import run_now
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
-    with closing((created := Site(tmp_path)).cluster):
+def site(tmp_path: Path, size: int) -> Iterator[Site]:
+    with closing((created := Site(tmp_path, size)).cluster):
         yield created
 
 
+@three_nodes
+@pytest.mark.slow
 @pytest.mark.parametrize("down_s", [110, pytest.param(3600, marks=pytest.mark.long)])
 def test_one_offs_arrive_within_30_s_of_the_end_of_an_outage(site: Site, down_s: int) -> None:
     site.answer = lambda _: DOWN
@@ -37,6 +40,7 @@ def test_one_offs_arrive_within_30_s_of_the_end_of_an_outage(site: Site, down_s:
     assert len(site.delivered) == len({job_id for _, job_id in site.delivered}) == 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failure", "limit", "window_s"),
     [(refusal(429), 10, 1), (refusal(429, retry_after_s=5), 30, 5), (refusal(503), 2, 0.2)],
@@ -52,6 +56,8 @@ def test_excess_of_a_burst_is_delivered(site: Site, failure: Outcome, limit: int
     assert site.calls.total() < 4 * 120
 
 
+@three_nodes
+@pytest.mark.slow
 def test_refused_runs_do_not_return_at_one_instant(site: Site) -> None:
     """A server that takes one call at a time would accept one run of each round."""
 
@@ -65,6 +71,7 @@ def test_refused_runs_do_not_return_at_one_instant(site: Site) -> None:
     assert len(site.delivered) == 40
 
 
+@three_nodes
 @pytest.mark.slow
 @pytest.mark.parametrize(("call_s", "delivered_min"), [(0.2, 40), (1, 2 * 6)])
 def test_flapping_destination_gets_calls_whenever_it_is_up(site: Site, call_s: float, delivered_min: int) -> None:
@@ -105,6 +112,7 @@ def test_explain_suggests_no_second_run_of_an_unfinished_one_off(site: Site, fai
     assert not suggests_a_run(site) and not suggests_a_run(site, at_ms=run.due_ms)
 
 
+@three_nodes
 @pytest.mark.slow
 @pytest.mark.parametrize("max_concurrent", [None, pytest.param(60, marks=pytest.mark.long)])
 def test_a_group_whose_rate_exceeds_its_targets_keeps_the_target_busy(site: Site, max_concurrent: int | None) -> None:
@@ -120,9 +128,10 @@ def test_spellings_of_a_host_share_one_limit(site: Site) -> None:
         site.create(30, path, target=HttpTarget(url=f"https://{host}/"))
     site.cluster.run(3)
     before_any_answer = sum(at_s < site.delivered[0][0] + 0.19 for at_s, _ in site.delivered)
-    assert before_any_answer <= 3 * WINDOW_INITIAL
+    assert before_any_answer <= WINDOW_INITIAL
 
 
+@pytest.mark.slow
 def test_broken_path_uses_its_retries_and_delays_no_other(site: Site) -> None:
     site.answer = lambda assignment: refusal(503) if assignment.job_id.startswith("a") else OK
     site.create(1, "b", expressions=("@every 1s",))
@@ -132,6 +141,8 @@ def test_broken_path_uses_its_retries_and_delays_no_other(site: Site) -> None:
     assert max(run.started_ms - run.due_ms for run in site.runs("b") if run.started_ms) < 100
 
 
+@three_nodes
+@pytest.mark.slow
 def test_recurring_jobs_only_probe_and_keep_their_recent_ticks(site: Site) -> None:
     site.answer = lambda _: DOWN
     site.create(8, expressions=("@every 4s",), misfire_grace_s=1)

@@ -19,14 +19,14 @@ from statemachine.model.limits import GROUP_WINDOW_MS
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import PutGroup
-from tests.support.node.memory_cluster import MemoryCluster
+from tests.support.node.memory_cluster import MemoryCluster, three_nodes
 from tests.support.statemachine.driver import put_job
 from tests.support.statemachine.runs import run_now
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
-    with closing(MemoryCluster(tmp_path)) as started:
+def cluster(tmp_path: Path, size: int) -> Iterator[MemoryCluster]:
+    with closing(MemoryCluster(tmp_path, size=size)) as started:
         started.run(3)
         yield started
         check(started)
@@ -50,6 +50,7 @@ def check_rate(cluster: MemoryCluster, count: int, per_s: float) -> None:
         assert last - first <= per_s * (to_s - from_s + GROUP_WINDOW_MS / 1000)
 
 
+@three_nodes
 @pytest.mark.slow
 @pytest.mark.parametrize(("per_s", "count"), [(0.1, 4), (50, 200), pytest.param(1000, 2500, marks=pytest.mark.long)])
 def test_a_group_reaches_its_rate(cluster: MemoryCluster, per_s: float, count: int) -> None:
@@ -58,6 +59,7 @@ def test_a_group_reaches_its_rate(cluster: MemoryCluster, per_s: float, count: i
     check_rate(cluster, count, per_s)
 
 
+@three_nodes
 def test_a_lock_is_handed_on_without_delay(cluster: MemoryCluster) -> None:
     submit(cluster, 30, GroupSpec(max_concurrent=1), max_retries=1, backoff_base_s=0)
     cluster.run(3)
@@ -67,6 +69,7 @@ def test_a_lock_is_handed_on_without_delay(cluster: MemoryCluster) -> None:
         assert before.token < after.token
 
 
+@three_nodes
 @pytest.mark.slow
 def test_redeliveries_keep_the_rate(cluster: MemoryCluster) -> None:
     submit(cluster, 150, GroupSpec(max_per_s=20))
@@ -76,6 +79,7 @@ def test_redeliveries_keep_the_rate(cluster: MemoryCluster) -> None:
     check_rate(cluster, 150, 20)
 
 
+@three_nodes
 @pytest.mark.slow
 def test_stalled_nodes_do_not_catch_up(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     submit(cluster, 100, GroupSpec(max_per_s=20))
@@ -86,6 +90,7 @@ def test_stalled_nodes_do_not_catch_up(cluster: MemoryCluster, monkeypatch: pyte
     check_rate(cluster, 100, 20)
 
 
+@three_nodes
 @pytest.mark.slow
 def test_a_log_slower_than_the_window_stops_no_group(cluster: MemoryCluster) -> None:
     cluster.latency_s = 0.6
@@ -133,6 +138,7 @@ def test_a_waiting_run_names_only_the_holders_of_its_own_group(cluster: MemoryCl
     assert sorted(named) == [(run.run_id, run.node) for run in holders]
 
 
+@three_nodes
 @pytest.mark.slow
 @pytest.mark.parametrize("timeout_s", [40, 200])
 def test_a_waiting_run_says_when_the_lease_of_a_lost_holder_ends(cluster: MemoryCluster, timeout_s: int) -> None:

@@ -21,12 +21,12 @@ from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import decode_command
 from statemachine.protocol.commands import RenewSession, Start
 from tests.support.marks import long_cases
-from tests.support.node.memory_cluster import NAMES, MemoryCluster, Target
+from tests.support.node.memory_cluster import NAMES, MemoryCluster, Target, three_nodes
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
-    with closing(MemoryCluster(tmp_path)) as started:
+def cluster(tmp_path: Path, size: int) -> Iterator[MemoryCluster]:
+    with closing(MemoryCluster(tmp_path, size=size)) as started:
         started.run(3)
         yield started
 
@@ -55,6 +55,7 @@ def test_max_runs_ignores_ticks_skipped_for_overlap(cluster: MemoryCluster) -> N
     assert job is not None and job.deleted_ms is not None
 
 
+@three_nodes
 @pytest.mark.slow
 @pytest.mark.parametrize("policy", ["skip", *long_cases("allow")])
 @pytest.mark.parametrize("event", ["pause", "reschedule", "crash"])
@@ -74,6 +75,7 @@ def test_max_runs_is_exact_when_reserved_ticks_do_not_execute(cluster: MemoryClu
     assert len(cluster.attempts) == 3
 
 
+@three_nodes
 @pytest.mark.slow
 def test_a_run_that_kills_its_nodes_dies_alone(cluster: MemoryCluster) -> None:
     """Only one node takes work, so the innocent runs are redelivered to the culprit's node every time."""
@@ -165,6 +167,7 @@ def test_a_pause_or_cancel_overtakes_a_committed_start(
     assert runs(cluster, job_id)[0].state == state
 
 
+@three_nodes
 @pytest.mark.slow
 def test_a_loss_does_not_grow_the_backoff(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     original = Target.run

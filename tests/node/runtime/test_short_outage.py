@@ -13,7 +13,9 @@ from tests.support.node.edits import Site, play
 
 @pytest.mark.slow
 @pytest.mark.parametrize("delivery", ["at_least_once", *long_cases("at_most_once")])
-@pytest.mark.parametrize(("call_ms", "from_s", "outage_s"), [(50, -0.5, 5), (50, 1, 11), (300, 0.1, 4), (1400, 1.3, 4)])
+@pytest.mark.parametrize(
+    ("call_ms", "from_s", "outage_s"), [(50, 1, 11), (1400, 1.3, 4), *long_cases((50, -0.5, 5), (300, 0.1, 4))]
+)
 def test_the_ticks_of_a_short_outage_run(
     tmp_path: Path, delivery: str, call_ms: int, from_s: float, outage_s: float
 ) -> None:
@@ -34,4 +36,4 @@ def test_the_ticks_of_a_short_outage_run(
         await sleep(12)
         assert [[call.due_ms for call in site.calls(job)] for job in jobs] == [list(ticks)] * len(jobs)
 
-    play(tmp_path, scenario)
+    play(tmp_path, scenario, size=3)

@@ -50,6 +50,7 @@ def test_teams_take_turns_only_with_urgent_ticks(urgent_until_ms: int, order: st
     assert "".join(tick.job_id for tick in drain(queue, urgent_until_ms, cost=TURN_COST)) == order
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("early_teams", [1, 200])
 @pytest.mark.parametrize("late_teams", [1, 200])
 def test_the_rest_of_a_burst_and_the_next_burst_get_half_each(late_teams: int, early_teams: int) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from executor.base.interface import Outcome, OutcomeKind
 from node.base.clock import rfc3339
-from tests.support.marks import long_cases
+from tests.support.marks import long_cases, slow_cases
 from tests.support.node.edits import Site, play
 
 CATCH_UP = {"schedule": "@every 1s", "misfire_policy": "catch_up", "misfire_grace_s": 1}
@@ -222,6 +222,7 @@ def test_a_new_zone_moves_a_calendars_days_only_for_future_ticks(tmp_path: Path,
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("outage", "path", "fields"),
     [
@@ -243,9 +244,10 @@ def test_an_outage_does_not_use_up_max_runs(tmp_path: Path, outage: Outcome, pat
         await sleep(40)
         return len(set(due_times(site, job)))
 
-    assert play(tmp_path, scenario) == 3
+    assert play(tmp_path, scenario, size=2 if "all_nodes" in fields else 1) == 3
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize(
     ("limits", "due", "later"),
     [((None, 2), 9, 2), ((7, 2), 7, 0), ((2, 11), 9, 2), ((None, 3, 1), 9, 1), ((7, None, 2), 9, 2), ((7, 3, 8), 8, 0)],
@@ -273,6 +275,8 @@ def test_max_runs_drops_no_tick_that_was_due(tmp_path: Path, paused: str, limits
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
+@pytest.mark.each_value_once
 @pytest.mark.parametrize(
     "changes",
     [
@@ -306,10 +310,12 @@ def test_a_change_keeps_the_ticks_behind_runs_that_give_back_max_runs(
         receipt = await site.send("GET", f"/v1/verification?job_id={job.rpartition('/')[2]}")
         assert (receipt["due"], receipt["unaccounted"]) == (4, 0)
 
-    play(tmp_path, scenario)
+    play(tmp_path, scenario, size=2 if "all_nodes" in fields else 1)
 
 
-@pytest.mark.parametrize("fields", [{}, {"misfire_policy": "run_once"}, {"misfire_policy": "catch_up"}], ids=str)
+@pytest.mark.parametrize(
+    "fields", [{}, *slow_cases({"misfire_policy": "run_once"}, {"misfire_policy": "catch_up"})], ids=str
+)
 def test_the_ticks_after_the_last_of_max_runs_get_no_record(tmp_path: Path, fields: Any) -> None:
     async def scenario(site: Site) -> None:
         waiting = {"max_runs": 1, "misfire_grace_s": 2, "run_on": {"host": "none"}}
@@ -322,6 +328,7 @@ def test_the_ticks_after_the_last_of_max_runs_get_no_record(tmp_path: Path, fiel
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 def test_a_timeline_has_at_most_100_replaced_schedules_with_unfired_ticks(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
         job = await site.create("a", **CATCH_UP)
@@ -336,6 +343,7 @@ def test_a_timeline_has_at_most_100_replaced_schedules_with_unfired_ticks(tmp_pa
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["skip", "run_once"])
 @pytest.mark.parametrize("cause", ["destination", "node"])
 def test_overdue_runs_give_way_once_the_job_no_longer_catches_up(tmp_path: Path, cause: str, policy: str) -> None:
@@ -355,6 +363,7 @@ def test_overdue_runs_give_way_once_the_job_no_longer_catches_up(tmp_path: Path,
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", [{}, {"max_concurrent": 2}, {"all_nodes": True}], ids=str)
 def test_a_tick_replaces_no_run_of_a_backfill(tmp_path: Path, fields: Any) -> None:
     async def scenario(site: Site) -> None:
@@ -367,7 +376,7 @@ def test_a_tick_replaces_no_run_of_a_backfill(tmp_path: Path, fields: Any) -> No
         assert [run["state"] for run in runs if run["kind"] == "backfill"] == ["succeeded"] * 6
         assert due_times(site, job)[-1] > site.now_ms() - 4000
 
-    play(tmp_path, scenario)
+    play(tmp_path, scenario, size=2 if "all_nodes" in fields else 1)
 
 
 @pytest.mark.parametrize(
@@ -391,36 +400,44 @@ def test_the_preview_of_a_cluster_resume_counts_ticks_in_every_queue(tmp_path: P
         await sleep(4)
         return (await site.cluster.serving[0].node.service.pause.preview(limit=1)).due_ticks
 
-    assert play(tmp_path, scenario) == 3
+    assert play(tmp_path, scenario, size=2 if "all_nodes" in fields else 1) == 3
 
 
 INPUTS = [
     calendar_added_during_a_pause,
-    partial(calendar_added_during_a_pause, policy="run_once"),
     label_during_catch_up,
     pause_during_catch_up,
-    *(partial(pause_within_the_grace, policy=policy) for policy in ("skip", "replace", "queue_one")),
-    *(partial(cluster_pause_within_the_grace, policy=policy) for policy in ("skip", "replace", "queue_one")),
+    partial(pause_within_the_grace, policy="skip"),
     partial(new_schedule_during_a_pause, old_s=1, new_s=3),
-    partial(new_schedule_during_a_pause, old_s=30, new_s=1),
-    partial(new_schedule_during_a_pause, old_s=2, new_s=3, since="now"),
-    partial(pause_during_catch_up, until="4s"),
     new_schedules_before_due_ticks_are_fired,
-    partial(new_schedules_before_due_ticks_are_fired, policy="skip"),
     label_behind_a_paused_group,
     corrected_url,
-    partial(corrected_url, is_rollback=True),
     replaced_one_off,
-    partial(replaced_one_off, max_retries=0),
-    one_offs_moved_around_their_time,
     dropped_runs_are_counted,
-    partial(dropped_runs_are_counted, operation="resume_job"),
+    *slow_cases(
+        partial(calendar_added_during_a_pause, policy="run_once"),
+        *(partial(pause_within_the_grace, policy=policy) for policy in ("replace", "queue_one")),
+        *(partial(cluster_pause_within_the_grace, policy=policy) for policy in ("skip", "replace", "queue_one")),
+        partial(new_schedule_during_a_pause, old_s=30, new_s=1),
+        partial(new_schedule_during_a_pause, old_s=2, new_s=3, since="now"),
+        partial(pause_during_catch_up, until="4s"),
+        partial(new_schedules_before_due_ticks_are_fired, policy="skip"),
+        partial(corrected_url, is_rollback=True),
+        partial(replaced_one_off, max_retries=0),
+        partial(dropped_runs_are_counted, operation="resume_job"),
+    ),
 ]
 
 
 @pytest.mark.parametrize("scenario", INPUTS, ids=lambda one: getattr(one, "func", one).__name__)
 def test_input(tmp_path: Path, scenario: Any) -> None:
     play(tmp_path, scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scenario", [label_during_catch_up, corrected_url, one_offs_moved_around_their_time])
+def test_an_edit_reaches_the_other_nodes(tmp_path: Path, scenario: Any) -> None:
+    play(tmp_path, scenario, size=3)
 
 
 async def deliveries(site: Site, seed: int, is_edited: bool) -> list[tuple[bool, list[int]]]:
@@ -465,14 +482,14 @@ async def deliveries(site: Site, seed: int, is_edited: bool) -> list[tuple[bool,
 
 
 def compare(root: Path, seed: int) -> None:
-    plain, edited = (play(root / str(one), partial(deliveries, seed=seed, is_edited=one)) for one in (0, 1))
+    plain, edited = (play(root / str(one), partial(deliveries, seed=seed, is_edited=one), size=3) for one in (0, 1))
     for (is_ordered, expected), (_, found) in zip(plain, edited, strict=True):
         assert sorted(found) == sorted(expected), "a delivery was lost or added"
         assert found == expected or not is_ordered
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*range(3), *long_cases(*range(3, 200))])
+@pytest.mark.parametrize("seed", [0, *long_cases(*range(1, 200))])
 def test_harmless_edits_lose_no_delivery(tmp_path: Path, seed: int) -> None:
     compare(tmp_path, seed)
 
@@ -505,6 +522,6 @@ async def edit_between_pauses(site: Site, seed: int, since: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("since", ["now", "paused_at"])
-@pytest.mark.parametrize("seed", [*range(14, 17), *long_cases(*range(17, 100))])
+@pytest.mark.parametrize("seed", [14, *long_cases(*range(15, 100))])
 def test_a_resume_after_edits_loses_no_tick(tmp_path: Path, seed: int, since: str) -> None:
-    play(tmp_path, partial(edit_between_pauses, seed=seed, since=since))
+    play(tmp_path, partial(edit_between_pauses, seed=seed, since=since), size=3)

@@ -10,6 +10,7 @@ import pytest
 from executor.base.interface import Outcome, OutcomeKind
 from node.base.clock import rfc3339
 from node.cron.hashing import stable_jitter_ms
+from tests.support.marks import slow_cases
 from tests.support.node.edits import Site, play
 
 YEARLY = {"schedule": "0 3 1 6 *", "tz": "UTC"}
@@ -38,6 +39,7 @@ async def assert_verified(site: Site, job: str) -> None:
     assert not receipt["unaccounted"]
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("is_paused", [False, True])
 @pytest.mark.parametrize("change", ["schedule", "faster", "run_at", "ends_at", "calendar", "max_runs"])
 def test_due_ticks_run_after_an_edit_and_no_earlier_tick_is_added(tmp_path: Path, change: str, is_paused: bool) -> None:
@@ -78,6 +80,8 @@ def test_a_longer_jitter_and_then_a_new_schedule_keep_the_ticks_of_a_pause(tmp_p
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("edit_s", [5, 16])
 @pytest.mark.parametrize(
     ("obstacle", "fields"),
@@ -103,6 +107,7 @@ def test_a_shorter_jitter_does_not_use_up_the_misfire_grace(
     play(tmp_path, scenario)
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("offset_ms", [-1000, 1000, 0])
 @pytest.mark.parametrize("then", ["nothing", "edit", "move", "pause", "schedule"])
 def test_a_waiting_tick_runs_after_the_job_becomes_a_one_off_in_the_past(
@@ -132,6 +137,7 @@ def test_a_waiting_tick_runs_after_the_job_becomes_a_one_off_in_the_past(
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset_s", [0, 30])
 @pytest.mark.parametrize("run_at_ms", [-500, 0, 2000, 2500, 5500])
 def test_a_resume_runs_only_the_run_at_that_lies_among_paused_ticks(
@@ -155,6 +161,7 @@ def test_a_resume_runs_only_the_run_at_that_lies_among_paused_ticks(
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["edit", "resume"])
 def test_a_job_can_be_changed_while_max_runs_holds_a_run_at_among_paused_ticks(tmp_path: Path, then: str) -> None:
     async def scenario(site: Site) -> None:
@@ -190,6 +197,7 @@ def test_jitter_wraps_at_the_next_tick(tmp_path: Path, period_s: int, offset_s: 
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_fired", [False, True])
 def test_skipping_missed_ticks_spares_one_that_waits_for_its_jitter(tmp_path: Path, is_fired: bool) -> None:
     async def scenario(site: Site) -> None:
@@ -204,6 +212,7 @@ def test_skipping_missed_ticks_spares_one_that_waits_for_its_jitter(tmp_path: Pa
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["pause", "calendar"])
 def test_a_time_that_an_edit_takes_away_is_not_left_as_a_skipped_tick(tmp_path: Path, first: str) -> None:
     async def scenario(site: Site) -> None:
@@ -222,6 +231,7 @@ def test_a_time_that_an_edit_takes_away_is_not_left_as_a_skipped_tick(tmp_path: 
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 def test_a_calendar_spares_a_one_off_whose_time_has_passed_in_a_cluster_pause(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
         at_ms = site.now_ms() + 20_000
@@ -260,6 +270,7 @@ def test_a_run_at_that_is_moved_behind_unfired_ticks_gets_a_record(tmp_path: Pat
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 def test_explain_says_when_a_tick_that_waits_for_its_jitter_starts(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
         job, first_ms = await create(site, 120, 100)
@@ -270,6 +281,7 @@ def test_explain_says_when_a_tick_that_waits_for_its_jitter_starts(tmp_path: Pat
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [{"jitter_s": 0, "schedule": "@every 5s"}, {"schedule": "@every 5s"}])
 def test_a_waiting_tick_is_not_overtaken_by_a_new_schedule(tmp_path: Path, change: Any) -> None:
     async def scenario(site: Site) -> None:
@@ -282,6 +294,7 @@ def test_a_waiting_tick_is_not_overtaken_by_a_new_schedule(tmp_path: Path, chang
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("edits", [1, 2])
 def test_a_tick_that_an_edit_withdraws_in_a_cluster_pause_is_reported_as_missed(tmp_path: Path, edits: int) -> None:
     async def scenario(site: Site) -> None:
@@ -299,7 +312,7 @@ def test_a_tick_that_an_edit_withdraws_in_a_cluster_pause_is_reported_as_missed(
     play(tmp_path, scenario)
 
 
-@pytest.mark.parametrize("policy", ["allow", "skip", "queue_all"])
+@pytest.mark.parametrize("policy", ["skip", *slow_cases("allow", "queue_all")])
 def test_a_kept_tick_waits_for_its_jitter_after_a_pause(tmp_path: Path, policy: str) -> None:
     async def scenario(site: Site) -> None:
         job, first_ms = await create(site, 20, 12, overlap_policy=policy, run_on={"host": "none"})

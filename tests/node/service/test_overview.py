@@ -108,6 +108,7 @@ async def test_a_minute_is_counted_even_if_none_of_its_jobs_is_examined(
     assert (found.runs[100], found.runs[700], sum(found.runs), found.jobs_examined) == (3, 7, 10, 1)
 
 
+@pytest.mark.slow
 def test_a_burst_is_estimated_from_a_part_of_its_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forecast, "EXACT_ROWS", 0)
     burst = [put_job(sha256(b"%d" % number).hexdigest()[:20], first_due_ms=NOW_MS + 1000) for number in range(3000)]

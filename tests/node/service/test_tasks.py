@@ -163,10 +163,6 @@ async def a_group_paces_workers(site: Site) -> None:
         an_idle_worker_starts_a_task_at_its_due_time,
         a_finished_task_is_found_by_its_key,
         runs_wait_through_an_outage_and_say_why,
-        a_limit_holds_across_keys_workers_and_nodes,
-        a_cancelled_task_keeps_its_lock_until_it_has_stopped,
-        a_repeated_poll_gets_the_same_runs_on_any_node,
-        a_newer_poll_ends_an_open_one,
         only_a_failure_uses_a_retry,
         dead_runs_are_counted_and_redriven_by_task,
         a_waiting_poll_resumes_after_a_quota_or_a_pause,
@@ -175,6 +171,19 @@ async def a_group_paces_workers(site: Site) -> None:
 )
 def test_scenario(tmp_path: Path, scenario: Callable[[Site], Awaitable[None]]) -> None:
     play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        a_limit_holds_across_keys_workers_and_nodes,
+        a_repeated_poll_gets_the_same_runs_on_any_node,
+        a_newer_poll_ends_an_open_one,
+        a_cancelled_task_keeps_its_lock_until_it_has_stopped,
+    ],
+)
+def test_scenario_on_three_nodes(tmp_path: Path, scenario: Callable[[Site], Awaitable[None]]) -> None:
+    play(tmp_path, scenario, size=3)
 
 
 def test_the_open_poll_of_a_dead_worker_takes_no_run(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Verification of three in-memory nodes, through the HTTP API. Faults are planted in their real state."""
+"""Verification of an in-memory cluster, through the HTTP API. Faults are planted in their real state."""
 
 import asyncio
 from base64 import urlsafe_b64decode
@@ -31,6 +31,7 @@ from statemachine.store.job_rows import JobRows
 from statemachine.store.keys import parse_run_id, run_id_of
 from statemachine.store.shelves import job_key
 from tests.support.node.explanations import SlowTarget
+from tests.support.node.memory_cluster import three_nodes
 
 pytestmark = pytest.mark.slow
 
@@ -44,9 +45,9 @@ def at(seconds: float) -> str:
 
 
 class Cluster(MemoryCluster):
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, size: int) -> None:
         executors = {"http": SlowTarget(), "noop": NoopExecutor()}
-        super().__init__(root, lambda _: executors, epoch_ms=EPOCH_MS, archive=ARCHIVE)
+        super().__init__(root, lambda _: executors, epoch_ms=EPOCH_MS, size=size, archive=ARCHIVE)
         self.until(2.5)
         self.api = Api(self.serving[0].node.service, "n1")
         self.problems: list[tuple[str, str, int]] = []
@@ -110,8 +111,8 @@ class Cluster(MemoryCluster):
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    with closing(Cluster(tmp_path)) as cluster:
+def cluster(tmp_path: Path, size: int) -> Iterator[Cluster]:
+    with closing(Cluster(tmp_path, size)) as cluster:
         yield cluster
 
 
@@ -155,6 +156,7 @@ def test_ticks_that_wait_for_a_group_survive_changes_of_their_jobs(cluster: Clus
     assert [cluster.verify(job_id=job_id, to=at(16)) for job_id in jobs] == expected
 
 
+@three_nodes
 def test_every_kind_of_schedule_has_the_same_result_before_and_after_archiving(cluster: Cluster) -> None:
     cluster.send("PUT", "calendars/off", {"days": ["2027-10-31"]})
     berlin = {"schedule": "0 2 * * *", "tz": "Europe/Berlin"}
@@ -183,7 +185,7 @@ def test_every_kind_of_schedule_has_the_same_result_before_and_after_archiving(c
     assert cluster.record(jobs[0], 30) is None
 
 
-@pytest.mark.parametrize("all_nodes", [False, True])
+@pytest.mark.parametrize(("all_nodes", "size"), [(False, 1), (True, 2)])
 def test_a_redriven_one_off_has_its_last_result_in_both_tiers(cluster: Cluster, all_nodes: bool) -> None:
     fails = {"target": {"type": "http", "url": "http://t/7"}, "timeout_s": 1, "max_retries": 0}
     job_id = cluster.create(schedule=None, run_at=at(5), all_nodes=all_nodes, **fails)
@@ -260,6 +262,7 @@ def test_a_refused_tick_is_not_retrying_while_its_job_is_paused(
     assert cluster.verify() == {"due": 1, "pending waiting": 1}
 
 
+@three_nodes
 def test_misfire_policies_after_an_outage_of_days(cluster: Cluster, small_pages: None) -> None:
     ran = {"skip": 0, "run_once": 1, "catch_up": 8}
     jobs = {policy: cluster.create(policy, schedule="@every 6h", misfire_policy=policy) for policy in ran}
@@ -284,6 +287,7 @@ def test_runs_that_are_archived_during_a_page_count_once(cluster: Cluster, monke
     assert cluster.record(job_id, 5) is None
 
 
+@three_nodes
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [*range(6), 28])
 def test_random_changes_raise_no_false_alarm(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
@@ -470,6 +474,7 @@ def test_retention_excuses_only_the_runs_that_it_deleted(cluster: Cluster) -> No
     assert cluster.verify() == {"due": 8, "ran": 2, "unverifiable earlier_retention": 5, "unaccounted": 1}
 
 
+@three_nodes
 def test_expired_files_stay_excused_after_the_retention_is_raised(cluster: Cluster) -> None:
     cluster.send("PUT", "teams/short", {"keep_days": 1 / 24})
     own, _, other = (
@@ -488,6 +493,7 @@ def test_expired_files_stay_excused_after_the_retention_is_raised(cluster: Clust
         assert cluster.verify() == {"due": 6, "ran": 1, "unverifiable earlier_retention": 4, "unaccounted": 1}
 
 
+@three_nodes
 def test_an_unreadable_file_fails_the_check_until_it_is_forgotten(cluster: Cluster) -> None:
     cluster.create(ends_at=at(5))
     cluster.until(60)
@@ -502,7 +508,7 @@ def test_an_unreadable_file_fails_the_check_until_it_is_forgotten(cluster: Clust
 
 def test_jobs_from_the_untracked_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.jobs.versions._within_limits", lambda _: [])  # It kept only recent definitions.
-    with closing(Cluster(tmp_path)) as cluster:
+    with closing(Cluster(tmp_path, size=1)) as cluster:
         plain, edited, limited = cluster.create("a"), cluster.create("b"), cluster.create("c", max_runs=2)
         cluster.until(16)
         cluster.lose(plain, 10)

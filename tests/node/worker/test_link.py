@@ -22,6 +22,7 @@ from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Lane
 from statemachine.protocol.codec import decode_command, encode_command
 from statemachine.protocol.commands import OpenSession, Start, WakeGroups, Withdraw, WorkerRequest
+from tests.support.marks import long_cases
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster
 from tests.support.node.remote_workers import QueueChannel
 
@@ -139,7 +140,7 @@ def test_renewals_do_not_wait_behind_output_that_the_member_reads_slowly(
     assert report.result()
 
 
-@pytest.mark.parametrize("ahead_s", [14, 60, 7200])
+@pytest.mark.parametrize("ahead_s", [14, 7200, *long_cases(60)])
 def test_worker_ignores_the_clock_of_a_member_that_has_just_started(scenario: Scenario, ahead_s: int) -> None:
     cluster = scenario.cluster
     for name in cluster.nodes:
@@ -199,7 +200,7 @@ def test_first_workers_leave_a_backlogged_member(scenario: Scenario) -> None:
     scenario.assert_never_fenced(8)
 
 
-@pytest.mark.parametrize("backlog_s", [2.0, 4.0, SILENCE_S + 5])
+@pytest.mark.parametrize("backlog_s", [2.0, SILENCE_S + 5, *long_cases(4.0)])
 def test_further_workers_stay_on_a_backlogged_member(
     scenario: Scenario, backlog_s: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -210,7 +211,7 @@ def test_further_workers_stay_on_a_backlogged_member(
     assert scenario.worker.not_ready() is None
 
 
-@pytest.mark.parametrize("queue_s", [6, SILENCE_S + 5, 40])
+@pytest.mark.parametrize("queue_s", [6, SILENCE_S + 5, *long_cases(40)])
 def test_commands_that_wait_in_a_long_queue_are_proposed_once(scenario: Scenario, queue_s: float) -> None:
     scenario.queue_commands(queue_s)
     scenario.end_session()
@@ -250,6 +251,7 @@ def test_refused_worker_sends_no_more_frames_than_an_idle_one(
     assert len(scenario.channels) == 1
 
 
+@pytest.mark.each_value_once
 @pytest.mark.parametrize("is_connected", [True, False])
 @pytest.mark.parametrize(("workers", "searches"), [(8, range(8, 12)), (2048, range(1, 3))])
 def test_workers_of_a_large_cluster_back_off_from_slow_members(

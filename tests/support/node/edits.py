@@ -73,15 +73,15 @@ class Site:
         """Do nothing."""
 
 
-def play[T](root: Path, scenario: Callable[[Site], Awaitable[T]]) -> T:
-    """Run a scenario in virtual time, and check the state that it leaves."""
+def play[T](root: Path, scenario: Callable[[Site], Awaitable[T]], *, size: int = 1) -> T:
+    """Run a scenario on `size` members in virtual time, and check the state that it leaves."""
     site, results = Site(), list[asyncio.Future[T]]()
     root.mkdir(exist_ok=True)
 
     async def start() -> None:
         results.append(asyncio.ensure_future(scenario(site)))
 
-    with closing(MemoryCluster(root, lambda _: {"http": site}, epoch_ms=EPOCH_MS)) as cluster:
+    with closing(MemoryCluster(root, lambda _: {"http": site}, epoch_ms=EPOCH_MS, size=size)) as cluster:
         cluster.run(4.3)
         site.cluster, site.api = cluster, Api(cluster.serving[0].node.service, "n1")
         cluster.wait_for(start())

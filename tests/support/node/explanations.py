@@ -1,4 +1,4 @@
-"""A three-node cluster in virtual time, with shortcuts for tests of explanations."""
+"""A cluster in virtual time, with shortcuts for tests of explanations."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -32,8 +32,8 @@ class SlowTarget:
 
 
 class ExplainedCluster(MemoryCluster):
-    def __init__(self, root: Path) -> None:
-        super().__init__(root, lambda _: {"http": SlowTarget(), "noop": NoopExecutor()}, epoch_ms=EPOCH_MS)
+    def __init__(self, root: Path, size: int) -> None:
+        super().__init__(root, lambda _: {"http": SlowTarget(), "noop": NoopExecutor()}, epoch_ms=EPOCH_MS, size=size)
 
     def ask[T](self, act: Callable[[Scheduler], Awaitable[T]], caller: Caller = ALICE) -> T:
         """Call a node's service on behalf of `caller`. Errors are raised."""

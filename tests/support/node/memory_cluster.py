@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from chaos.fuzz import cluster as in_memory
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.interface.errors import HoraeError
@@ -16,6 +18,14 @@ from statemachine.queries.read_view import ReadView
 
 NAMES = in_memory.NAMES
 EPOCH_MS = 1_796_004_000_000
+three_nodes = pytest.mark.parametrize("size", [3])
+"""Overrides the fixture `size`."""
+
+
+@pytest.fixture
+def size() -> int:
+    """The number of members of a test's cluster. Each costs as much CPU time as the first, even while it is idle."""
+    return 1
 
 
 @dataclass(kw_only=True)

@@ -32,8 +32,8 @@ def refusal(status: int, **fields: Any) -> Outcome:
 class Site:
     """The executor of every node. A call that succeeds takes `call_s`, and one that fails takes `failure_s`."""
 
-    def __init__(self, root: Path) -> None:
-        self.cluster = MemoryCluster(root, lambda _: {"http": self}, epoch_ms=EPOCH_MS)
+    def __init__(self, root: Path, size: int) -> None:
+        self.cluster = MemoryCluster(root, lambda _: {"http": self}, epoch_ms=EPOCH_MS, size=size)
         self.answer: Callable[[Assignment], Outcome] = lambda _: OK
         self.call_s = 0.2
         self.failure_s = 0.0

@@ -12,12 +12,12 @@ import node.service.cluster.pause
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import Run, RunState
 from statemachine.model.targets import HttpTarget
-from tests.support.node.memory_cluster import MemoryCluster
+from tests.support.node.memory_cluster import MemoryCluster, three_nodes
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
-    with closing(MemoryCluster(tmp_path)) as started:
+def cluster(tmp_path: Path, size: int) -> Iterator[MemoryCluster]:
+    with closing(MemoryCluster(tmp_path, size=size)) as started:
         started.run(3)
         yield started
 
@@ -46,6 +46,7 @@ def paused_with_each_policy(cluster: MemoryCluster) -> dict[str, str]:
     return jobs
 
 
+@three_nodes
 @pytest.mark.slow
 def test_preview_matches_the_resume(cluster: MemoryCluster) -> None:
     jobs = paused_with_each_policy(cluster)
@@ -75,6 +76,8 @@ def test_skip_missed_runs_no_tick_from_the_pause(cluster: MemoryCluster) -> None
     assert {run.reason for run in history(cluster, jobs["catch_up"]) if run.state is RunState.SKIPPED} == {"paused"}
 
 
+@pytest.mark.slow
+@three_nodes
 def test_running_attempt_finishes_and_a_manual_run_waits_through_a_crash(cluster: MemoryCluster) -> None:
     job_id = create(cluster, "long", takes_ms=8000, schedule="@every 365d")
     running = cluster.call(lambda api: api.jobs.run_now(job_id))
@@ -89,6 +92,7 @@ def test_running_attempt_finishes_and_a_manual_run_waits_through_a_crash(cluster
     assert "paused" in cluster.call(lambda api: api.runs.get(waiting.run_id))[0].reason
 
 
+@three_nodes
 def test_preview_counts_a_run_whose_node_is_gone(cluster: MemoryCluster) -> None:
     job_id = create(cluster, "long", takes_ms=600_000, schedule="@every 365d")
     cluster.call(lambda api: api.jobs.run_now(job_id))

@@ -19,6 +19,7 @@ from statemachine.model.limits import TIME_MS_MAX
 from statemachine.protocol.commands import DeleteJob, PauseJob
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import run_id_of
+from tests.support.marks import slow_cases
 from tests.support.node.fixtures import LiveNode
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, scratch_driver, tick
 from tests.support.statemachine.runs import finish
@@ -141,7 +142,7 @@ async def test_scan_yields_to_the_event_loop() -> None:
     assert turns >= 3
 
 
-@pytest.mark.parametrize(("unfinished_max", "sorted_max"), [(0, 100), (2, 100), (100, 1), (100, 100)])
+@pytest.mark.parametrize(("unfinished_max", "sorted_max"), [(100, 100), *slow_cases((0, 100), (2, 100), (100, 1))])
 async def test_finished_jobs_are_listed_apart_without_being_scanned(
     monkeypatch: pytest.MonkeyPatch, unfinished_max: int, sorted_max: int
 ) -> None:

@@ -5,6 +5,7 @@ from asyncio import create_task, gather, sleep
 import pytest
 
 from statemachine.queries.task_index import TaskIndex
+from tests.support.marks import slow_cases
 from tests.support.node.edits import play
 from tests.support.node.tasks import SHOP, Worker, attempt, register, schedule, target
 
@@ -143,16 +144,18 @@ async def a_worker_can_choose_the_time_of_a_retry(site):
 @pytest.mark.parametrize(
     "scenario",
     [
-        workers_with_different_modules_keep_each_others_schedules,
-        a_schedule_goes_two_minutes_after_its_last_worker,
-        a_registration_without_a_worker_deletes_nothing,
-        the_newest_live_release_defines_a_task,
         force_deletes_at_once_and_stopping_workers_do_not_undo_it,
         workers_that_start_together_save_a_schedule_once,
         a_rejected_run_waits_and_blocks_nothing,
         rejected_runs_are_counted_and_soon_follow_the_first_that_succeed,
         a_worker_takes_its_own_queues_or_all,
         a_worker_can_choose_the_time_of_a_retry,
+        the_newest_live_release_defines_a_task,
+        *slow_cases(
+            workers_with_different_modules_keep_each_others_schedules,
+            a_schedule_goes_two_minutes_after_its_last_worker,
+            a_registration_without_a_worker_deletes_nothing,
+        ),
     ],
 )
 def test_scenario(tmp_path, scenario):

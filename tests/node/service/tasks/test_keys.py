@@ -10,6 +10,7 @@ from node.base.clock import rfc3339
 from node.interface.jobs import JobName, JobPut
 from statemachine.jobs import completed
 from statemachine.model.job_spec import JobRequest
+from tests.support.marks import slow_cases
 from tests.support.node.edits import play
 from tests.support.node.tasks import Worker, schedule, target
 
@@ -108,15 +109,16 @@ async def a_cancelled_time_can_run_again(site):
         a_moved_call_keeps_its_place,
         a_place_does_not_start_a_call_early,
         one_call_runs_and_the_newest_waits,
-        a_time_runs_once,
         a_time_that_has_run_takes_back_a_later_call,
         a_cancelled_time_can_run_again,
+        *slow_cases(a_time_runs_once),
     ],
 )
 def test_scenario(tmp_path, scenario):
     play(tmp_path, scenario)
 
 
+@pytest.mark.slow
 def test_the_history_of_a_team_is_limited_to_its_last_calls(tmp_path, monkeypatch):
     async def scenario(site):
         worker, job_ids = Worker(site), []

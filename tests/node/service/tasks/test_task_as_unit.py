@@ -7,6 +7,7 @@ import pytest
 from node.policy.task_summary import cause_in_task
 from node.service import dead_runs
 from node.service.tasks import controls
+from tests.support.marks import slow_cases
 from tests.support.node.edits import play
 from tests.support.node.tasks import SHOP, Worker, attempt, findings, register, schedule, target
 
@@ -189,11 +190,11 @@ async def a_run_that_keeps_losing_its_workers_is_a_suspect(site):
         a_queue_that_no_worker_takes_is_named,
         unknown_tasks_are_not_found,
         a_purge_deletes_only_waiting_calls,
-        one_bug_is_one_failing_task,
         dead_runs_are_grouped_by_exception,
         calls_stay_out_of_the_audit_log,
         a_finished_call_has_its_runs_and_its_page,
         a_run_that_keeps_losing_its_workers_is_a_suspect,
+        *slow_cases(one_bug_is_one_failing_task),
     ],
 )
 def test_scenario(tmp_path, monkeypatch, scenario):
