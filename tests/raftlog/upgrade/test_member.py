@@ -23,8 +23,7 @@ from statemachine.reader import StateReader
 from statemachine.store.tables import CLOCK_KEY, State
 from statemachine.upgrade.member import StateConverter
 from tests.support.marks import long_cases, slow_cases
-from tests.support.upgrade.data_sets import NAMES as FORMATS
-from tests.support.upgrade.data_sets import DataSet
+from tests.support.upgrade.data_sets import CONVERTED, DataSet
 
 NAMES = ("n1", "n2", "n3")
 
@@ -109,7 +108,7 @@ class Members:
             self.stop(name)
 
 
-@pytest.fixture(params=[FORMATS[-1], *slow_cases(*FORMATS[:-1])])
+@pytest.fixture(params=[CONVERTED[-1], *slow_cases(*CONVERTED[:-1])])
 def members(request, tmp_path):
     with closing(Members(tmp_path, request.param)) as opened:
         yield opened
@@ -222,7 +221,7 @@ def test_node_of_another_cluster_is_rejected(members):
 
 @pytest.mark.parametrize("origin", ["", "0" * 64], ids=["empty", "restored"])
 def test_store_without_a_cluster_needs_no_other_member(tmp_path, origin):
-    with closing(Members(tmp_path, FORMATS[-1])) as members:
+    with closing(Members(tmp_path, CONVERTED[-1])) as members:
         with closing(members.open("n1")) as disk:
             meta = MetaStore(disk)
             meta.put_cluster("", ())

@@ -18,7 +18,7 @@ from statemachine.upgrade import backups
 from statemachine.upgrade.member import ConvertedState, StateConverter
 from tests.support.statemachine.driver import scratch_driver, scratch_environment
 from tests.support.statemachine.workers import expire, open_worker, worker_token
-from tests.support.upgrade.data_sets import NAMES, DataSet
+from tests.support.upgrade.data_sets import CONVERTED, NAMES, DataSet
 
 
 def is_old(environment):
@@ -51,7 +51,7 @@ def check_current(environment):
     StateReader(environment).verify()
 
 
-@pytest.mark.parametrize("stored", NAMES)
+@pytest.mark.parametrize("stored", CONVERTED)
 def test_directory_is_converted_the_same_way_each_time(stored, tmp_path):
     data = DataSet(stored)
     data.unpack_directories(tmp_path)

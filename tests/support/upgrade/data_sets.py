@@ -14,6 +14,8 @@ from tests.support.paths import ROOT
 
 FORMATS = ROOT / "tests" / "data" / "formats"
 NAMES = sorted(folder.name for folder in FORMATS.iterdir() if folder.is_dir())
+CONVERTED = ["unversioned", "version-4", "version-5", "version-6"]
+"""The data sets whose directories need a conversion. Later ones open as they are."""
 
 
 def _name_working_directories(answers: dict[str, Any]) -> None:
