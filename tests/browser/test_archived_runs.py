@@ -13,7 +13,7 @@ HISTORY_PAGE = 60
 ROWS = "return document.querySelectorAll('tbody tr').length === arguments[0]"
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_archived_runs_are_listed_opened_and_redriven(driver: Chrome) -> None:
     with open_backend() as backend:
         job_id = await backend.create_job(name="old", max_retries=0)

@@ -91,7 +91,7 @@ def test_job_page_shows_a_script_and_resumes_the_job_from_its_explanation(screen
     assert subprocess.check_output(["sh", "-c", line], text=True).split("|")[:-1] == words
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_job_page_has_the_runbook_and_says_why_there_was_no_retry(screen: Screen, node: DevNode) -> None:
     target = {"type": "command", "argv": ["sh", "-c", "exit 64"], "no_retry_codes": "64-78"}
     about = {"description": "Sends <b>invoices</b>.", "runbook_url": "https://wiki.example/invoices?a=b"}

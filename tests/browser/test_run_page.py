@@ -55,7 +55,7 @@ async def test_each_attempt_shows_what_the_receiver_got(screen: Screen, node: De
         assert SECRET not in screen.driver.page_source
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_command_shows_the_variables_that_its_process_had(screen: Screen, node: DevNode, tmp_path: Path) -> None:
     target = {"type": "command", "argv": ["sh", "-c", "env > env"], "cwd": str(tmp_path), "env": {"A": "${run:id}"}}
     node.wait_for_state(run_id := node.run(node.create("variables", target=target)), "succeeded")

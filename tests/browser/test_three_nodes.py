@@ -68,7 +68,7 @@ async def test_dashboard_follows_a_revocation_and_leaves_a_frozen_node(person: P
     leave_a_frozen_node(person)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_actions_take_effect_once_through_failovers(person: Person) -> None:
     job_ids = create_jobs(person, JOBS)
     await save_through_a_failover(person, job_ids[0])

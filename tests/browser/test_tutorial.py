@@ -19,7 +19,7 @@ from node.launcher.ports import BLOCK, PortBlock
 from tests.support.browser.dev_node import wait_until
 from tests.support.browser.screen import Screen
 from tests.support.browser.shell_session import ShellSession
-from tests.support.manual import CURRENT, LONG_MANUALS, PROMISED, Manual
+from tests.support.manual import CURRENT, PROMISED, Manual
 
 PAGE = "docs/tutorial.md"
 BLOCKS = re.compile(r"^```sh\n(?P<script>.*?)^```\n(?:```\n(?P<shown>.*?)^```\n)?", re.DOTALL | re.MULTILINE)
@@ -129,7 +129,8 @@ class TutorialUser:
         self.wait(f"{job} {state}", lambda: any(run["state"] == state for run in self.runs(job)))
 
 
-@pytest.mark.parametrize("manual", LONG_MANUALS, ids=str)
+@pytest.mark.long
+@pytest.mark.parametrize("manual", [CURRENT, PROMISED], ids=str)
 def test_tutorial_runs_as_written(driver: Chrome, tmp_path: Path, manual: Manual) -> None:
     page = manual.read(PAGE)
     (tmp_path / "tmp").mkdir()

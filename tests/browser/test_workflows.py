@@ -31,7 +31,7 @@ def test_create_job_with_a_live_schedule_preview(screen: Screen, node: DevNode) 
     assert screen.driver.current_url == f"{node.url}/ui/jobs/{job['job_id']}"
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_form_previews_an_anchored_interval_and_creates_a_delayed_job(screen: Screen, node: DevNode) -> None:
     weekly = node.create("anchored", schedule="@every 1w", starts_at="2099-01-06T18:00:00", tz="Europe/Berlin")
     screen.open(f"/ui/jobs/{weekly}/edit")
@@ -68,7 +68,7 @@ def test_validation_errors_appear_at_their_fields(screen: Screen, node: DevNode)
     assert node.call("GET", "/v1/jobs?name=refused")["items"] == []
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_yaml_job_template_is_rejected_with_a_remedy(screen: Screen) -> None:
     screen.open("/ui/new")
     screen.field("Type").send_keys("kubernetes")
@@ -105,7 +105,7 @@ def test_job_page_links_to_its_group(screen: Screen, node: DevNode) -> None:
     screen.see("of 1", "tbody")
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_edit_preserves_untouched_fields(screen: Screen, node: DevNode) -> None:
     secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
     target = {"type": "http", "url": "https://a.example", "headers": {"X-A": "1"}, "signing_secret": secret}
@@ -190,7 +190,7 @@ def test_run_on_all_nodes_shows_the_result_of_each_node(screen: Screen, node: De
     screen.see("run on all nodes", "dl a")
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_cancel_run(screen: Screen, node: DevNode) -> None:
     run_id = node.run(node.create("sleeps", target={"type": "command", "argv": ["sleep", "60"]}))
     screen.open(f"/ui/runs/{run_id}")
@@ -201,7 +201,7 @@ def test_cancel_run(screen: Screen, node: DevNode) -> None:
     node.wait_for_state(run_id, "cancelled")
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_pause_filter_by_state_and_resume(screen: Screen, node: DevNode) -> None:
     job_id = node.create("pausable")
     screen.open(f"/ui/jobs/{job_id}")
@@ -276,7 +276,7 @@ def error_at(screen: Screen, label: str) -> str:
     return " ".join(texts)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_a_job_that_reached_max_runs_shows_no_future_ticks(screen: Screen, node: DevNode) -> None:
     job_id = node.create("limited", schedule="@every 1s", max_runs=1)
     screen.open(f"/ui/jobs/{job_id}")

@@ -280,14 +280,14 @@ def check_editor_gets_the_users_environment(binary: Binary) -> None:
     assert found == binary.environment
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_demo_runs_without_python(binary: Binary) -> None:
     shown = binary.horae("demo", "--duration", "8")  # four ticks of `hello`
     assert re.search(r"hello +succeeded  on n[123]", shown)
     binary.wait_until("all processes have exited", lambda: binary.processes_left() == {})
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_binary_as_process_1(cache_dir: Path, tmp_path: Path) -> None:
     await check_node_and_worker_as_init(tmp_path, ["env", "-i", f"HORAE_CACHE_DIR={cache_dir}", str(BINARY)])
 
@@ -299,7 +299,7 @@ def test_simulation_runs_in_a_process_pool(binary: Binary) -> None:
     )
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_supervisor_receives_readiness_and_watchdog_pings(binary: Binary) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
         receiver.bind(str(binary.folder / "notify"))
@@ -315,7 +315,7 @@ def test_supervisor_receives_readiness_and_watchdog_pings(binary: Binary) -> Non
             received += receiver.recv(4096).decode() + "\n"
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 @pytest.mark.parametrize("started", [1, 2], ids=["node", "raft-process"])
 def test_killing_a_node_as_it_starts_leaves_no_process(binary: Binary, started: int) -> None:
     binary.run(f'exec "$0" dev --data-dir data --http {binary.urls["n1"].removeprefix("http://")}')

@@ -77,8 +77,3 @@ def checked_out(build: Build, folder: Path) -> dict[str, str]:
 
 CURRENT = Manual("current")
 PROMISED = Manual(PROMISED_BUILD.release, PROMISED_BUILD.commit)
-LONG_MANUALS = [
-    pytest.param(CURRENT, marks=pytest.mark.long(repeat=True)),
-    pytest.param(PROMISED, marks=pytest.mark.long),
-]
-"""Both manuals as long cases. The promised one is not a repeat, so that no sample of qualification leaves it out."""

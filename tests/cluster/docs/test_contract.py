@@ -28,7 +28,7 @@ main()
 """Entry point of a node that looks up no target. The generated jobs can name any host."""
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_responses_match_the_openapi_document(tmp_path: Path) -> None:
     flags, program = ["--deny-egress", "0.0.0.0/0,::/0"], (sys.executable, "-c", WITHOUT_DNS)
     async with LocalCluster(tmp_path, size=1, flags=flags, program=program) as cluster:

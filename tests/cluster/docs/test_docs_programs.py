@@ -14,7 +14,7 @@ from node.launcher.cluster import LocalCluster
 from node.launcher.ports import PortBlock
 from tests.support.cluster.conditions import until
 from tests.support.cluster.docs_shell import run
-from tests.support.manual import CURRENT, LONG_MANUALS, PROMISED, Manual
+from tests.support.manual import CURRENT, PROMISED, Manual
 from tests.support.marks import long_cases
 
 
@@ -81,7 +81,8 @@ async def post(url: str, run_id: str, due_at: str, *, token: int) -> tuple[int, 
         return response.status, await response.text()
 
 
-@pytest.mark.parametrize("manual", LONG_MANUALS, ids=str)
+@pytest.mark.long
+@pytest.mark.parametrize("manual", [CURRENT, PROMISED], ids=str)
 async def test_python_client_example_prints_the_documented_output(tmp_path: Path, manual: Manual) -> None:
     (tmp_path / "program.py").write_text(block(manual, "reference/python-client.md", "python"))
     async with LocalCluster(tmp_path / "cluster", size=1) as cluster:

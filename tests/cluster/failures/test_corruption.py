@@ -63,7 +63,7 @@ async def wait_logged(cluster: LocalCluster, name: str, text: str) -> None:
     await until(f"{text!r} in the log of {name}", poll, PATIENCE_S)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_corruption_runbook(cluster: LocalCluster, api: Api, sink: Sink, tmp_path: Path) -> None:
     """Edit a value on a stopped node. It must wait for a healthy majority, even with --bootstrap and after a crash."""
     page = (ROOT / "docs/runbooks/corruption.md").read_text()

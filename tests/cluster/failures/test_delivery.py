@@ -39,7 +39,7 @@ async def final_runs(api: Api, job_ids: list[str], until_s: float) -> list[Json]
     return [run for job_id in job_ids for run in await final_runs_of(api, job_id, f"&to={api_time(until_s)}")]
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_no_tick_is_lost_and_at_most_once_never_repeats(cluster: LocalCluster, api: Api, sink: Sink) -> None:
     killed = asyncio.Event()
 

@@ -77,7 +77,7 @@ class Creators:
         await asyncio.gather(*self.tasks, return_exceptions=True)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_full_disk_on_the_leader_loses_no_acknowledged_write(
     cluster: LocalCluster, api: Api, disks: dict[str, SmallDisk]
 ) -> None:

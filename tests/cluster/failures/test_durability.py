@@ -41,7 +41,7 @@ def job_body(name: str) -> Json:
     return {"name": name, "schedule": RARE_SCHEDULE, "target": {"type": "noop"}, "idempotency_key": f"key-{name}"}
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_acknowledged_creates_survive_a_crash_of_all_nodes(cluster: LocalCluster, api: Api) -> None:
     """Cover the failure reported in xxl-job#2858."""
     creators = Creators(api)

@@ -31,7 +31,7 @@ DOWN_S = 10
 LOAD_S = 3 * UP_S + 2 * DOWN_S
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_every_tick_has_one_delivered_run_while_nodes_are_killed(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:

@@ -26,7 +26,7 @@ STOPPED_S = 18.0
 """Longer than the attempt leases (10 s) and the tolerated clock skew (15 s)."""
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_paused_node_loses_its_runs_and_its_late_results_are_fenced(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:

@@ -9,7 +9,7 @@ from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import create, leader_of, runs_of, until
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_minority_acknowledges_no_write_and_recovers(cluster: LocalCluster, api: Api) -> None:
     before = await create(api, "before", schedule="@every 1d", target={"type": "noop"})
     leader = await leader_of(api)

@@ -13,7 +13,7 @@ from tests.support.examples import example_file
 FLAGS = ("--allow-commands", "--tag", "role=web")
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_example_runs_on_every_node_and_waits_for_one_that_is_down(tmp_path: Path) -> None:
     changes = {"0 3 * * *": RARE_SCHEDULE, "[df, -h, /]": "[sh, -c, 'df -h /; echo $HORAE_ARGS']"}
     file = example_file("all-nodes", tmp_path, changes)

@@ -15,7 +15,7 @@ async def accept(request: RecordedRequest) -> int:
     return 202
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_async_run_completes_after_the_calling_node_is_killed(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:

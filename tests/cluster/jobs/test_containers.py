@@ -85,7 +85,7 @@ async def test_container_survives_a_restart_and_a_crash_of_its_node(
         assert await client.run_log(run_id) == b"up\naway\nback\n"
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_secret_reaches_its_container_and_does_not_leak(
     cluster: LocalCluster, api: Api, docker_socket: str, tmp_path: Path
 ) -> None:

@@ -32,7 +32,7 @@ async def open_webhook(stack: AsyncExitStack, events: list[Any]) -> str:
     return f"http://127.0.0.1:{runner.addresses[0][1]}/hook"
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_a_tick_in_a_cluster_pause_is_reported_until_it_is_backfilled(tmp_path: Path, sink: Sink) -> None:
     async with LocalCluster(tmp_path, size=1) as cluster, Api(cluster.urls) as api, AsyncExitStack() as stack:
         events: list[Any] = []

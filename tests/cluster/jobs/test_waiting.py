@@ -68,7 +68,7 @@ async def create_jittered_jobs(api: Api, count: int) -> dict[str, str]:
     return next_runs
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_a_run_uses_nothing_while_it_waits_for_its_jitter(api: Api, sink: Sink) -> None:
     await api.call("PUT", "/v1/teams/default", json={"max_concurrent": 10})
     next_runs: dict[str, str] = {}

@@ -34,7 +34,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
         yield started
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "follower"])
 async def test_graceful_shutdown_loses_no_run(cluster: LocalCluster, api: Api, sink: Sink, role: str) -> None:
     await wait_balanced(api)

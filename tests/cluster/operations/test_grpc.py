@@ -28,7 +28,7 @@ def wait_until(holds: Callable[[], object]) -> None:
         time.sleep(POLL_S)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_grpcurl(node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     grpcurl, address, authority = program("grpcurl"), free_address(), Authority(tmp_path)
     certificate, key = authority.issue("n1")

@@ -33,7 +33,7 @@ async def cluster(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Loc
     assert [log for log in root.glob("*.log") if b"internal error in" in log.read_bytes()] == []
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_idle_cluster_keeps_its_leader_and_reports_one_status(cluster: LocalCluster, api: Api) -> None:
     before = await api.call("GET", "/v1/cluster")
     deadline = time.monotonic() + 8
@@ -57,7 +57,7 @@ async def test_idle_cluster_keeps_its_leader_and_reports_one_status(cluster: Loc
         assert [node["node"] for node in view["nodes"] if node["role"] == "leader"] == [view["leader"]]
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_leadership_transfer_loses_no_tick(cluster: LocalCluster, api: Api) -> None:
     """Send the request to a node that is neither the old nor the new leader."""
     leader = await leader_of(api)

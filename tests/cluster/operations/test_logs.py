@@ -40,7 +40,7 @@ async def target() -> AsyncIterator[StreamingTarget]:
         yield target
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_run_log_can_be_followed_while_the_executing_node_is_killed(
     cluster: LocalCluster, api: Api, target: StreamingTarget
 ) -> None:

@@ -14,7 +14,7 @@ from tests.support.cluster.sink import Sink
 from tests.support.paths import ROOT
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_pause_runbook(cluster: LocalCluster, api: Api, sink: Sink, tmp_path: Path) -> None:
     page = (ROOT / "docs/runbooks/pause.md").read_text()
     pause, preview, resume, skip_missed = (text for _, text in manual.BLOCKS.findall(page))

@@ -62,7 +62,7 @@ async def log_of(api: Api, run: Json, attempt: int = 1) -> str:
     return (await api.text(f"/v1/runs/{run['run_id']}/log?attempt={attempt}", node=run["node"]))[1]
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_command_survives_restarts_and_a_quorum_loss(cluster: LocalCluster, api: Api, tmp_path: Path) -> None:
     """The three events share one command, which prints a secret while its node is down."""
     async with AsyncClient(",".join(cluster.urls.values()), retry_s=0) as client:

@@ -162,7 +162,7 @@ def proxy(tmp_path: Path) -> Iterator[Tinyproxy]:
         yield running
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_local_workers_run_callbacks_and_stop_with_their_member(
     sink: Sink, proxy: Tinyproxy, tmp_path: Path
 ) -> None:

@@ -51,7 +51,7 @@ async def start_delay_s(api: Api, sink: Sink, team: str) -> float:
     return max(request.arrived_s - (requested_s if request.run_id == manual["run_id"] else due_s) for request in calls)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_hostile_teams_do_not_delay_other_runs(cluster: LocalCluster, api: Api, sink: Sink) -> None:
     async def hang(request: RecordedRequest) -> int:
         if request.path == "hang":

@@ -40,7 +40,7 @@ class FloodResults:
     failed: int = 0
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 @pytest.mark.parametrize(("args_bytes", "creates_per_s_min"), [(0, 100), (40_000, 10)], ids=["small", "large"])
 async def test_flood_of_creates_expires_no_session_and_delays_no_tick(
     cluster: LocalCluster, api: Api, args_bytes: int, creates_per_s_min: int

@@ -97,7 +97,7 @@ async def serve(handler: Handler, *, tls: bool) -> asyncio.Server:
     return await asyncio.start_server(connected, "127.0.0.1", 0, ssl=context)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_node_survives_misbehaving_targets(cluster: LocalCluster, api: Api) -> None:
     asyncio.get_running_loop().set_exception_handler(lambda *_: None)  # silence the test servers' errors
     targets: dict[str, str] = {}

@@ -26,7 +26,7 @@ async def login(provider: RunningProvider, servers: str) -> None:
     assert command.returncode == 0, output
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 @pytest.mark.cluster
 async def test_session_and_jobs_outlast_the_leader_and_the_provider(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

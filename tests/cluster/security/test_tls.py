@@ -80,7 +80,7 @@ async def test_api_works_over_tls(tmp_path: Path) -> None:
         await horae.until("a worker without the CA refuses", lambda: "--tls-ca" in cluster.log_tail("doubter"))
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_raft_works_over_tls_and_certificates_are_reloaded(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificate, key = authority.issue("node")

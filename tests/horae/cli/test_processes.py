@@ -18,7 +18,7 @@ from tests.support.ports import free_port
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_dev_keeps_its_jobs_over_a_restart(dev: Dev, tmp_path: Path) -> None:
     create = ("job", "create", "--name", "hello", "--schedule", "@daily", "--tz", "UTC", "--noop")
     create += ("--idempotency-key", "k")
@@ -62,7 +62,7 @@ def test_backfill_wait_completes_on_a_real_node(dev: Dev) -> None:
     assert (done["state"], done["made"], done["outstanding"]) == ("completed", 60, 0)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_second_dev_on_the_same_directory_reports_the_lock(dev: Dev, tmp_path: Path) -> None:
     dev.horae("cluster", "status")
     second = subprocess.run(
@@ -119,7 +119,7 @@ def test_demo_stops_on_ctrl_c_or_hangup(tmp_path: Path, number: int) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_the_demo_shows_a_target_that_goes_down_and_catches_up() -> None:
     waited, succeeded = set[str](), set[str]()
     with subprocess.Popen([*HORAE, "demo", "--duration", "60"], stdout=subprocess.PIPE, text=True) as demo:

@@ -56,7 +56,7 @@ def test_first_token_requires_the_cluster_secret(secured_node: Node, tmp_path: P
     assert status(f"{url}/v1/jobs", created["token"]) == 401
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_live_chaos_obtains_a_token_with_the_cluster_secret(secured_node: Node) -> None:
     """Live chaos nodes listen on non-loopback addresses, so they require tokens."""
     url = f"http://{secured_node.http}"

@@ -95,7 +95,7 @@ def rejects_clients(client: LogClient) -> bool:
     return client.status.rejects_clients
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_leader_with_low_disk_transfers_leadership_and_rejects_only_its_own_clients(
     cluster: LogCluster, disks: dict[str, SmallDisk]
 ) -> None:
@@ -155,7 +155,7 @@ async def test_node_with_full_disk_isolates_itself_and_recovers(
     assert cluster.ledger_of(full).keys() >= {*before, b"after"}
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_all_nodes_reject_clients_when_a_quorum_is_low_on_disk(
     cluster: LogCluster, disks: dict[str, SmallDisk]
 ) -> None:

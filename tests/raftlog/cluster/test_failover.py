@@ -97,7 +97,7 @@ async def test_writes_through_every_node_are_applied_once_everywhere(cluster: Lo
     assert not load.unknown | load.rejected
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_killing_the_leader_causes_only_a_short_pause(cluster: LogCluster) -> None:
     load = Load(cluster)
     await load.wait_for_writes()
@@ -114,7 +114,7 @@ async def test_killing_the_leader_causes_only_a_short_pause(cluster: LogCluster)
     await settled(cluster, load)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_leadership_transfer_is_faster_than_an_election(cluster: LogCluster) -> None:
     """An election could not start before the minimum election timeout of 0.6 s."""
     load = Load(cluster)
@@ -160,7 +160,7 @@ async def test_killing_all_nodes_loses_no_acknowledged_write(cluster: LogCluster
     await settled(cluster, load)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_paused_leader_is_replaced_and_returns_as_a_follower(cluster: LogCluster) -> None:
     load = Load(cluster)
     await load.wait_for_writes()

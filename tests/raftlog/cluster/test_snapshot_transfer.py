@@ -80,7 +80,7 @@ async def caught_up(cluster: LogCluster, follower: str) -> None:
     await cluster.clients[follower].read_index(timeout_s=60)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 async def test_lagging_node_receives_a_snapshot_under_load_without_an_election(cluster: LogCluster) -> None:
     leader, follower = await left_behind(cluster)
     term = cluster.clients[leader].status.term

@@ -106,7 +106,7 @@ def test_a_deletion_between_two_floods_is_kept(driver: Driver, small: None, floo
     assert ("delete_job", "victim", "ok") in [(entry.verb, entry.about, entry.code) for entry in entries(driver)]
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_a_deletion_survives_90_000_rejected_creates_at_the_real_limits(driver: Driver) -> None:
     send(driver, put_job("A"), put_job("victim"), delete("victim"))
     rejected = batch(*[put_job("F", name="job A")] * 250)
