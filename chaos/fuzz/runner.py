@@ -10,7 +10,7 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import get_args
+from typing import Any, get_args
 
 from chaos.fuzz import invariants
 from chaos.fuzz.checks.limits import check_limits
@@ -45,7 +45,7 @@ def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Find
     for step in steps:
         if step.verb == "DISABLE":
             model.disabled_types.setdefault(step.subject, []).append(step.body)
-    settings = {"archive": ARCHIVE, "requires_tokens": model.requires_tokens}
+    settings: dict[str, Any] = {"archive": ARCHIVE, "requires_tokens": model.requires_tokens}
     cluster: MemoryCluster
     executors = partial(
         scripted_executors, calls=model.calls, now_ms=lambda: cluster.now_ms, disabled_types=model.disabled_types
