@@ -56,7 +56,7 @@ def served(monkeypatch: pytest.MonkeyPatch) -> list[ServeSettings]:
         settings_seen.append(settings)
         return 7
 
-    monkeypatch.setattr("horae.server.serve.run_node", run_node)
+    monkeypatch.setattr("horae.cli.commands.serve.run_node", run_node)
     return settings_seen
 
 

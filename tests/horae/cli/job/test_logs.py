@@ -118,7 +118,7 @@ def test_interrupt_leaves_the_run_alone(horae: Horae, server: Server, monkeypatc
         raise KeyboardInterrupt
 
     create(horae)
-    monkeypatch.setattr("horae.cli.job.wait.wait_for_run", interrupt)
+    monkeypatch.setattr("horae.cli.job.trigger.wait_for_run", interrupt)
     run_id = horae("job", "run", "beat", "--wait", exit_code=130).stderr.split()[-1]
     assert server.backend.run(run_id).state == "queued"
 

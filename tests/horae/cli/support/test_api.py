@@ -67,7 +67,7 @@ def test_a_missing_grant_is_reported_once_without_a_token_hint(horae: Horae, ser
 
 
 def test_a_slow_node_is_not_reported_as_unreachable(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("horae_sdk.AsyncClient", partial(AsyncClient, timeout_s=0.3))
+    monkeypatch.setattr("horae.cli.support.api.AsyncClient", partial(AsyncClient, timeout_s=0.3))
     with socket.create_server(("127.0.0.1", 0)) as silent:
         message = horae("job", "list", "--server", f"127.0.0.1:{silent.getsockname()[1]}", exit_code=3).stderr
     assert "horae doctor" in message
