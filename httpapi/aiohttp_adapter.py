@@ -16,7 +16,7 @@ from aiohttp.http_exceptions import HttpProcessingError as HttpProcessingError
 from aiohttp.http_exceptions import LineTooLong as LineTooLong
 from multidict import CIMultiDict, CIMultiDictProxy
 from yarl import URL
-lazy from aiohttp._websocket.reader import WebSocketDataQueue  # lazy, so that `verify_aiohttp` can report it.
+lazy from aiohttp._websocket import reader as websocket_reader  # lazy, so that `verify_aiohttp` can report its absence
 
 from node.base.config import ConfigError
 
@@ -83,7 +83,7 @@ class BoundedWebSocket(web.WebSocketResponse):
 
 
 def _queue_and_parser(connection: Any, read_ahead_bytes: int, message_bytes_max: int) -> tuple[Any, Any]:
-    queue = WebSocketDataQueue(connection, read_ahead_bytes, loop=asyncio.get_running_loop())
+    queue = websocket_reader.WebSocketDataQueue(connection, read_ahead_bytes, loop=asyncio.get_running_loop())
     return queue, http.WebSocketReader(queue, message_bytes_max, compress=False, decode_text=False)
 
 
