@@ -31,6 +31,11 @@ def is_let_through(change: RunChanged | None) -> bool:
     return change is not None and change.waits_for not in _NOT_LET_THROUGH
 
 
+def is_waiting_for_its_time(change: RunChanged) -> bool:
+    """Return whether a change left a run ahead of its due time, where no overlap policy has seen it yet."""
+    return change.waits_for is WaitsFor.TIME
+
+
 def is_queued(change: RunChanged | None) -> bool:
     """Return whether a change left a run in its job's queue."""
     return change is not None and change.waits_for is WaitsFor.EARLIER_RUN

@@ -9,12 +9,11 @@ from itertools import pairwise
 from math import inf
 
 from chaos.history.events import Definition, RunChanged
-from chaos.history.lifetimes import Lifetime, is_let_through, is_queued
+from chaos.history.lifetimes import Lifetime, is_let_through, is_queued, is_waiting_for_its_time
 from chaos.history.periods import NEVER, Periods, at_least, during, union
 from chaos.model.job import Job
 from chaos.model.overlap import limit_of
 from chaos.model.timeline import Version
-from statemachine.model.records import WaitsFor
 
 
 def queued_runs_have_a_cause(job: Job) -> Iterator[str]:
@@ -92,7 +91,7 @@ def _counts_against(job: Job, other: Lifetime, life: Lifetime, change: RunChange
     if is_limited or (definition.misfire_policy == "catch_up" and other.override != "allow"):
         is_new = not is_let_through(other.after(change.index - 1))
         return not is_new or limit_of(other, definition) <= limit_of(life, definition)
-    arrival = next(one for one in life.changes if one.waits_for is not WaitsFor.TIME)
+    arrival = next(one for one in life.changes if not is_waiting_for_its_time(one))
     was_due = job.due(other).latest_s < job.due(life).earliest_s
     return was_due and is_let_through(other.after(arrival.index - 1))
 
