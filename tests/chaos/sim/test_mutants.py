@@ -33,8 +33,9 @@ def test_stale_mutant_is_an_error(change: dict[str, str]) -> None:
 
 def test_make_chaos_runs_the_campaign_of_every_mutant() -> None:
     recipe = subprocess.check_output(["make", "--dry-run", "chaos-sim", "SEED=0", "SAMPLE=1"], cwd=ROOT, text=True)
+    commands = [line.partition("horae ")[2].strip() for line in recipe.splitlines()]
     for campaign in {mutant.campaign for mutant in MUTANTS.values()} - {FUZZ}:
-        assert f"chaos sim --seed 0{campaign.options} --seeds {campaign.seeds} " in recipe
+        assert f"chaos sim --seed 0{campaign.options} --seeds {campaign.seeds}" in commands
 
 
 def test_mutant_affects_existing_imports_and_is_removed_afterwards() -> None:
