@@ -1,8 +1,10 @@
 """The GitHub workflows, and the preconditions of `make release`, which tests its artefacts itself."""
 
+import os
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -31,3 +33,16 @@ def test_release_fails_without_a_tool(missing: str, tmp_path: Path) -> None:
     done = subprocess.run(command, env={"PATH": str(tmp_path)}, capture_output=True, text=True, check=False)
     assert done.returncode == 1
     assert done.stderr.startswith(f"release: {missing} ")
+
+
+@pytest.mark.slow
+def test_release_fails_without_a_qualification(tmp_path: Path) -> None:
+    repository = tmp_path / "repository"
+    subprocess.run(["git", "clone", "--quiet", "--shared", ROOT, repository], check=True)
+    for name in set(TOOLS) - {"git"}:
+        (tmp_path / name).symlink_to(str(shutil.which("false")))
+    environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    command = [repository / "scripts/release", sys.prefix]
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert "make qualify" in done.stderr

@@ -1,11 +1,12 @@
 """Loopback ports for servers that bind them later, or again after a restart."""
 
-from node.launcher.ports import PortBlock
+import atexit
 
-_reserved: list[PortBlock] = []
+from node.launcher.ports import PortBlock
 
 
 def free_port() -> int:
     """Reserve a port until this process exits."""
-    _reserved.append(PortBlock(1))
-    return _reserved[-1].ports[0]
+    block = PortBlock(1)
+    atexit.register(block.release)
+    return block.ports[0]
