@@ -99,7 +99,7 @@ def simulate(cluster: SimulatedCluster) -> dict[str, Run]:
     return runs
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 8))
 def test_every_tick_has_one_result_per_node(seed: int, tmp_path: Path) -> None:
     plan = replace(Plan.draw(seed, nodes=3, steps=6, faults=FAULTS), workers=2, has_learner=False, slots=32, ahead=32)

@@ -100,7 +100,7 @@ def test_stalled_leader_keeps_its_session(play: Play) -> None:
     assert session_ends_s(play(stall)) == []
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 @pytest.mark.parametrize("kills", [True, False])
 def test_member_that_appears_dead_stops_before_its_claims_move(
     play: Play, monkeypatch: pytest.MonkeyPatch, kills: bool
@@ -121,7 +121,7 @@ def cut_from_leader(cluster: SimulatedCluster, leader: SimulatedNode) -> None:
     network.reset_nth((sorted(network.connections).index((min(pair), max(pair))) + 0.5) / 3)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 @pytest.mark.parametrize("confirms", [True, False])
 def test_heartbeats_that_the_leader_misses_delay_the_expiry(
     play: Play, monkeypatch: pytest.MonkeyPatch, confirms: bool
@@ -155,7 +155,7 @@ def slow_disks(cluster: SimulatedCluster, _: SimulatedNode) -> None:
         node.raft.slow_s = 1.4
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_no_session_ends_when_every_sync_takes_700_ms(play: Play) -> None:
     history = play(slow_disks)
     assert session_ends_s(history) == []

@@ -57,7 +57,7 @@ def assert_seed_passes(seed: int, nodes: int) -> None:
     assert_passes(verdict)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_every_kind_of_fault_keeps_every_guarantee() -> None:
     """Each seed draws from the kinds that no earlier seed has injected."""
     remaining = FAULT_KINDS
@@ -71,14 +71,14 @@ def test_every_kind_of_fault_keeps_every_guarantee() -> None:
     pytest.fail(f"no seed injected {remaining}")
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_writes_by_name_keep_every_guarantee() -> None:
     verdict = run_seed(0, Campaign(first_seed=0, seeds=1, nodes=3, steps=4, names=True), SystemClock().monotonic)
     assert verdict.violations == [], verdict.replay
     assert verdict.calls and verdict.operations > 100
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_concurrency_groups_keep_every_guarantee() -> None:
     verdict = run_seed(1, Campaign(first_seed=1, seeds=1, nodes=3, steps=4, groups=True), SystemClock().monotonic)
     assert verdict.violations == [], verdict.replay
@@ -99,7 +99,7 @@ def test_five_nodes_keep_every_guarantee_over_many_seeds(first_seed: int) -> Non
         assert_seed_passes(seed, nodes=5)
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 def test_brief_seed_ends_early_and_replays_as_brief() -> None:
     seed = next(seed for seed in range(100) if Plan.draw(seed, nodes=3, steps=3, faults=FAULT_KINDS).calm_s > HEAL_S)
     verdict = run_seed(seed, Campaign(first_seed=seed, seeds=1, nodes=3, steps=3, brief=True), SystemClock().monotonic)

@@ -103,7 +103,7 @@ def early_misfires(history: History) -> list[str]:
     return [one.message for one in judge(Model(history)) if "skipped (misfire" in one.message]
 
 
-@pytest.mark.long(repeat=True)
+@pytest.mark.long
 @pytest.mark.parametrize(("victims", "jump_s"), [(leader, YEAR_S), (restarted, 10.0)])
 def test_clock_jump_on_one_node_does_not_move_runs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, victims: Victims, jump_s: float
