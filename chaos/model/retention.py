@@ -166,6 +166,8 @@ def _last_scan(retention: Retention, job_id: str) -> Iterator[_Scan]:
     needed_ms: float = _last_tick_ms(retention, job_id, inf)
     if job.paused_ms is not None:  # A resume can fire the ticks that the pause held back.
         needed_ms = min(needed_ms, job.first_due_ms or needed_ms, job.paused_ms - job.jitter_s * 1000)
+    if job.stopped_ms is not None:  # A higher `max_runs` continues the schedule from there.
+        needed_ms = min(needed_ms, job.stopped_ms)
     yield _Scan(history.end_s, needed_ms if job.deleted_ms is None else inf)
 
 

@@ -136,13 +136,18 @@ def find_expired(
 
 
 def may_fire_again(job: Job, run: Run, at_ms: int) -> bool:
-    """Return whether an edit or a pause from `at_ms` on may find this tick waiting for its jitter, and fire it again.
+    """Return whether an edit or a pause from `at_ms` on may fire this tick again.
 
-    Its record must then stay in the database, or Fire would create it a second time. Apply does not check this again,
-    because no later version looks back further.
+    It may find the tick waiting for its jitter, or continue the schedule from where `max_runs` stopped it. The record
+    must then stay in the database, or Fire would create it a second time. Apply does not check this again, because no
+    later version looks back further.
     """
+    if run.kind is not RunKind.SCHEDULED or job.deleted_ms is not None:
+        return False
+    if job.stopped_ms is not None and run.last_tick_ms >= job.stopped_ms:
+        return True
     is_released = run.started_ms is not None and run.job_version == job.version
-    if is_released or run.kind is not RunKind.SCHEDULED or job.deleted_ms is not None:
+    if is_released:
         return False
     starts = [(one.after_ms, one.jitter_s) for one in job.earlier_schedules or ()]
     starts.append((job.ticks_after_ms, job.jitter_s))

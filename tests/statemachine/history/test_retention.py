@@ -130,6 +130,15 @@ def test_ticks_that_an_updated_job_may_fire_again_are_kept(owned: Driver) -> Non
     assert kept(owned) == DUES[3:]
 
 
+def test_ticks_from_where_max_runs_stopped_a_job_are_kept(owned: Driver) -> None:
+    """A higher limit continues the schedule from there."""
+    create_history(owned)
+    owned.put(version=2, first_due_ms=None, stopped_ms=DUES[3])
+    wait(owned)
+    prune(owned, expired(owned, EVERYTHING))
+    assert kept(owned) == DUES[3:]
+
+
 def test_unfinished_and_just_finished_runs_are_kept(owned: Driver) -> None:
     owned.put()
     owned.apply(fire(tick(DUES[0], DUES[1])))
