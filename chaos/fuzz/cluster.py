@@ -103,7 +103,8 @@ class MemoryCluster:
         self.term = 1
         self.quorum_since_s = 0.0
         self.leader: str | None = NAMES[0]
-        self.nodes = {name: MemoryNode(name, self) for name in NAMES[:size]}
+        self.members = NAMES[:size]
+        self.nodes = {name: MemoryNode(name, self) for name in self.members}
         self._client_process = Process("clients")
         self._worker_process = Process("workers")
         for node in self.nodes.values():
@@ -368,7 +369,7 @@ class MemoryNode(Proposer):
             applied_index=index,
             last_index=index,
             quorum=leader is not None,
-            members=tuple(self._cluster.nodes),
+            members=self._cluster.members,
         )
 
     @property

@@ -322,7 +322,7 @@ def test_purge_releases_the_runs_of_a_removed_node(cluster: Cluster, monkeypatch
     with pytest.raises(Conflict, match="live session"):
         cluster.wait_for(leader.service.cluster.purge(HOLDER))
     cluster.crash(HOLDER, 1000)
-    monkeypatch.setattr(in_memory, "NAMES", ("n1", "n2"))  # the members
+    cluster.members = ("n1", "n2")
     cluster.run(8)
     assert claims()[HOLDER] == 3
     assert [cluster.wait_for(leader.service.cluster.purge(HOLDER)) for _ in range(2)] == [3, 0]
