@@ -18,7 +18,8 @@ def test_explorer_sends_a_request_with_the_token_and_ignores_query_configuration
     screen.see("job_id", ".live-responses-table")
     editor = screen.find("textarea.body-param__text")
     renamed = str(editor.get_property("value")).replace("nightly-report", "other")
-    editor.send_keys(Keys.CONTROL, "a", Keys.NULL, renamed)
+    editor.send_keys(Keys.CONTROL, "a")
+    screen.driver.execute_cdp_cmd("Input.insertText", {"text": renamed})  # Swagger UI redraws the page for each key.
     screen.press("Clear")
     screen.press("Execute")
     screen.see("job_id", ".live-responses-table")
