@@ -109,7 +109,7 @@ cost-budget: $(DEV)  ## Record the current cost of a create, a run and an idle m
 
 chaos: chaos-sim chaos-live chaos-hostile  ## Inject faults into simulated clusters and a real one (30 to 60 minutes; see docs/concepts/chaos.md)
 
-chaos-sim: $(DEV)
+chaos-sim: $(DEV)  ## Inject faults into simulated clusters
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) $(call seeds,110)
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --nodes 5 $(call seeds,25)
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --hostile $(call seeds,6)
@@ -124,14 +124,14 @@ chaos-sim: $(DEV)
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --faults worker $(call seeds,8)
 	$(VENV)/bin/horae chaos sim $(SEED_FLAG) --leases --faults worker $(call seeds,4)
 
-chaos-live: test-tools
+chaos-live: test-tools  ## Inject every fault into a real cluster (needs root)
 	rm -rf build/next && $(VENV)/bin/python -m scripts.next_build build/next
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 3m --upgrade-to build/next
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --workers 0 --upgrade-to build/next
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --one-by-one --nemesis kill-worker,pause-worker,partition-worker,kill-gateway,revoke-token
 
 # The attack saturates the nodes' cores. Beside other work, the other team is late whatever Horae does.
-chaos-hostile: test-tools
+chaos-hostile: test-tools  ## Let one team attack a real cluster, and check that another stays on time
 	$(VENV)/bin/horae chaos live $(SEED_FLAG) --duration 10s --hostile --nemesis kill,pause
 
 chaos-short: test-tools  ## Inject a few faults into a real cluster (about 2 minutes)

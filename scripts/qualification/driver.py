@@ -174,7 +174,7 @@ def check() -> None:
     """Fail unless the checked-out commit has passed `qualify`."""
     commit = clean_commit()
     if not RECORD.exists() or msgspec.json.decode(RECORD.read_bytes(), type=Record).commit != commit:
-        raise click.ClickException(f"{commit} is not qualified; run `make qualify` first")
+        raise click.ClickException(f"commit {commit} is not qualified; run `make qualify` as root (about an hour)")
 
 
 @main.command()
