@@ -126,6 +126,10 @@ class LazyGroup(click.Group):
             if error.name != "fcntl":  # Windows lacks the locks that protect data directories and key files.
                 raise
             raise click.ClickException(NEEDS_LINUX) from None
+        except BrokenPipeError:  # Click exits quietly, as `horae job list | head` expects.
+            raise
+        except OSError as error:
+            raise click.ClickException(str(error)) from error
 
     def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
         for text in arguments:

@@ -1,6 +1,5 @@
 """The `horae dev` command."""
 
-import os
 from pathlib import Path
 from typing import Any
 lazy import socket
@@ -8,6 +7,7 @@ lazy import socket
 import click
 
 from horae.cli.support.execution_options import grpc_option, smtp_option, tag_option, target_options
+from horae.cli.support.home import xdg_directory
 from horae.cli.support.options import FILE, setting
 from horae.server.execution import LOG_LEVELS
 lazy from horae.cli.commands.serve import run
@@ -76,8 +76,7 @@ def dev_options(directory: Path, http: str | None) -> dict[str, Any]:
 
 def state_directory() -> Path:
     """Return the default data directory, following the XDG Base Directory specification."""
-    home = os.environ.get("XDG_STATE_HOME")
-    return (Path(home) if home else Path.home() / ".local" / "state") / "horae" / "dev"
+    return xdg_directory("XDG_STATE_HOME", ".local/state") / "dev"
 
 
 def free_port(preferred: int) -> int:

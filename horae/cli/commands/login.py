@@ -5,7 +5,6 @@ import re
 import sys
 from collections.abc import Mapping
 from dataclasses import replace
-from pathlib import Path
 
 import click
 
@@ -18,6 +17,7 @@ from horae.cli.support.connection import (
     start_signing_in,
 )
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_contexts
+from horae.cli.support.home import expand_home
 from horae.cli.support.output import Json, fields, sanitize, show
 lazy from horae_sdk import AsyncClient, Refused, parse_addresses
 
@@ -86,7 +86,7 @@ def _new_context(server: str) -> Context:
     name = re.sub(r"[^A-Za-z0-9.]+", "-", servers[0].partition("://")[2].rpartition("@")[2]).strip("-.")[:55]
     while name in read_contexts(contexts_path()).known:
         name += "-2"
-    return Context(name=name, servers=servers, ca_file=str(Path(ca_file).expanduser().absolute()) if ca_file else None)
+    return Context(name=name, servers=servers, ca_file=str(expand_home(ca_file).absolute()) if ca_file else None)
 
 
 def _save(context: Context) -> bool:

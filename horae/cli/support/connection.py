@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import Callable
-from pathlib import Path
 from typing import NamedTuple
 lazy import ssl
 
@@ -10,6 +9,7 @@ import click
 from click.core import ParameterSource
 
 from horae.cli.support.contexts import Context, contexts_path, read_cluster_id, read_contexts
+from horae.cli.support.home import expand_home
 from horae.cli.support.member import Member, own_member
 from node.base.text import UnreadableText, read_secret_text
 
@@ -113,7 +113,7 @@ def _verifies(source: Context | Member, addresses: set[str]) -> bool:
     if source.ca_file is None or not all(address.startswith("https://") for address in addresses):
         return False
     used = _variable(CA_VARIABLE) or source.ca_file
-    return Path(used).expanduser().resolve() == Path(source.ca_file).expanduser().resolve()
+    return expand_home(used).resolve() == expand_home(source.ca_file).resolve()
 
 
 def start_signing_in() -> None:
@@ -143,7 +143,7 @@ def current_token() -> tuple[str | None, str]:
         return context.session, LOGIN_ORIGIN
     if context is None or context.token_file is None:
         return None, "nowhere"
-    path = Path(context.token_file).expanduser()
+    path = expand_home(context.token_file)
     try:
         text = read_secret_text(path)
     except UnreadableText as error:
@@ -183,7 +183,7 @@ def current_tls() -> ssl.SSLContext | None:
     if file is None:
         return None
     try:
-        return ssl.create_default_context(cafile=Path(file).expanduser())
+        return ssl.create_default_context(cafile=expand_home(file))
     except (OSError, ssl.SSLError) as error:
         reason = error.strerror if not isinstance(error, ssl.SSLError) else "no PEM certificates found"
         raise click.UsageError(f"Cannot load CA file {file}: {reason}") from None

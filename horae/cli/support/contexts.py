@@ -1,6 +1,5 @@
 """The contexts file, which stores named cluster connections and the current context."""
 
-import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -12,6 +11,7 @@ from urllib.parse import quote
 import click
 lazy import tomlkit
 
+from horae.cli.support.home import xdg_directory
 from node.base.text import MissingFile, UnreadableText, read_toml
 from raftlog.base.files import replace_file
 
@@ -56,8 +56,7 @@ class Contexts:
 
 def contexts_path() -> Path:
     """Return the path of the contexts file, following the XDG Base Directory specification."""
-    home = os.environ.get("XDG_CONFIG_HOME")
-    return (Path(home) if home else Path.home() / ".config") / "horae" / "contexts.toml"
+    return xdg_directory("XDG_CONFIG_HOME", ".config") / "contexts.toml"
 
 
 def read_cluster_id(name: str) -> str:
