@@ -15,9 +15,13 @@ LIVE_TESTS := $(addprefix tests/,browser cluster horae node/alerts packaging raf
 	$(addprefix raftlog/cluster/,test_disk_full.py test_failover.py test_performance.py test_snapshot_transfer.py))
 UPGRADE_TESTS := tests/cluster/docs tests/browser/test_tutorial.py \
 	$(addprefix tests/cluster/operations/,test_rollback.py test_upgrade_by_conversion.py)
+# These cost minutes, and check the chaos suite itself, a whole runbook or a vendored page.
+EXTENDED_TESTS := $(addprefix tests/,chaos/checkers chaos/fuzz chaos/sim/test_simulation.py browser/test_explorer.py \
+	browser/test_reverse_proxy.py cluster/operations/test_recover.py cluster/security/test_install_and_rotate.py)
 PACKAGES := horae node raftlog statemachine httpapi executor chaos bench sdk/horae_sdk
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
 FAST := (smoke or not (slow or cluster))
+SLOW := not ($(FAST) or long or dist or kubernetes)
 SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,restart,disk-full,clock,pause-worker,kill-gateway
 # SEED=N sets the first seed of chaos, fuzz, power-cut, soak and bench-random, and selects the sample.
 SEED :=
@@ -36,7 +40,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 # Tests start hundreds of processes. Without bytecode files, each of them would compile the whole program.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check check-scripts test test-all test-slow test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
+.PHONY: help install demo check check-scripts test test-all test-slow test-extended test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
 	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-hostile chaos-short mutants fuzz power-cut soak bench-random bench-peers qualify nightly dist wheel release lock clean
 
 help:  ## List the targets
@@ -59,13 +63,16 @@ check-scripts: $(LINTERS)/.installed  ## Lint new JavaScript files and shell scr
 test: $(DEV)  ## Run the fast tests and a real three-node failover (5 to 7 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)' $(TEST_FLAGS)
 
-test-all: check-scripts test test-slow test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
+test-all: check-scripts test test-slow test-extended test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
 
 # Two of the three processes mostly wait for their clusters.
-test-slow: test-tools  ## Run the slow, real-cluster and browser tests
-	$(PYTEST) -n 3 --dist loadgroup -m 'not ($(FAST) or long or dist or kubernetes)'
+test-slow: test-tools  ## Run the slow, real-cluster and browser tests that the next two targets do not
+	$(PYTEST) -n 3 --dist loadgroup -m '$(SLOW)' $(addprefix --ignore=,$(EXTENDED_TESTS) tests/statemachine)
 
-test-coverage: $(DEV)  ## Repeat the state machine's tests and require full branch coverage
+test-extended: test-tools  ## Run the slow tests that .ci/run leaves to `make test-all` and `make qualify`
+	$(PYTEST) -m '$(SLOW)' $(EXTENDED_TESTS)
+
+test-coverage: $(DEV)  ## Run the state machine's fast and slow tests, and require full branch coverage
 	$(PYTEST) tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \
 		--cov-report=term-missing:skip-covered
 

@@ -137,7 +137,7 @@ def test_driver_recognizes_skipped_faults(
     assert SKIPPED.findall(output) == output.splitlines() != []
 
 
-@pytest.mark.parametrize("step", [name for name in STEPS if name != "test-kubernetes"])
+@pytest.mark.parametrize("step", [name for name in STEPS if name not in ("test-kubernetes", "test-extended")])
 def test_seed_reaches_every_command_of_a_step(step: str) -> None:
     recipe = subprocess.check_output(["make", "--dry-run", step, "SEED=77"], cwd=ROOT, text=True)
     commands = re.findall(r"(?:horae chaos|horae bench|qualification\.(?:soak|sampling)|mutants\.run) .*", recipe)

@@ -69,6 +69,7 @@ STEPS = {
     "test-upgrade": Step(Lane.FAULTS),
     "soak": Step(Lane.TESTS, ("SOAK_DURATION=30m",), adds_interfaces=True),
     "test-kubernetes": Step(Lane.TESTS),
+    "test-extended": Step(Lane.TESTS),
     "test-long-live": Step(Lane.TESTS, ("SAMPLE=0.1",)),
     "chaos-sim": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),
     "fuzz": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),

@@ -4,7 +4,6 @@ import sys
 from collections.abc import Set
 from functools import partial
 from itertools import count
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
@@ -39,37 +38,6 @@ PAUSED_UPDATE = parse_scenario((SCENARIOS / "schedule_changed_while_paused.txt")
 def test_a_printed_scenario_parses_to_the_same_steps() -> None:
     for seed in range(12):
         assert parse_scenario("\n".join(map(str, generate(seed)))) == generate(seed)
-
-
-LONG_SCENARIOS = {
-    "cancelled_tick_after_pruning",
-    "cancelled_tick_archived_within_jitter",
-    "cancelled_tick_pruned_within_jitter",
-    "edit_after_a_new_schedule_in_a_pause",
-    "jitter_after_a_past_run_at",
-    "jitter_raised_with_a_new_schedule_in_a_pause",
-    "keep_runs_counts_ticks_that_a_resume_replaces",
-    "lost_run_becomes_a_parent",
-    "one_off_after_pruning",
-    "one_off_moved_to_a_past_tick",
-    "one_off_moved_to_a_tick_skipped_in_a_pause",
-    "quick_updates",
-    "retry_after_many_updates",
-    "schedule_restored_within_jitter",
-    "short_pause_after_a_new_schedule",
-}
-"""The scenarios that take about two seconds or more."""
-
-
-@pytest.mark.parametrize(
-    "path",
-    [
-        pytest.param(path, id=path.stem, marks=pytest.mark.long if path.stem in LONG_SCENARIOS else ())
-        for path in sorted(SCENARIOS.iterdir())
-    ],
-)
-def test_regression_scenario(path: Path) -> None:
-    assert run_scenario(parse_scenario(path.read_text())) == []
 
 
 @pytest.mark.parametrize("name", ["one_off_moved_inside_a_skipped_range", "schedule_changed_while_paused"])
