@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from node.archive.compaction import expired_files, find_kept_runs, merges
-from node.archive.manifest import ArchiveError, Manifest, read_manifest
+from node.archive.manifest import ArchiveError, Manifest, Overtaken, read_manifest
 from node.archive.scan import ArchiveScan, Batch
 from node.archive.store import ArchiveStore
 from node.base.context import NodeContext, NodePart
@@ -60,12 +60,18 @@ class Archiver(NodePart):
         while True:
             await asyncio.sleep(self._config.archive.every_s)
             await self._right_of_way.wait()
-            try:
-                while await step():
-                    pass
-            except (ArchiveError, OSError, Unavailable) as error:
-                self.last_error = f"failed to {action}: {error}"
-                logger.warning("%s", self.last_error)
+            await self._work_off(action, step)
+
+    async def _work_off(self, action: str, step: Callable[[], Awaitable[bool]]) -> None:
+        """Repeat a step while it has more to do, and keep its failure for `horae doctor`."""
+        try:
+            while await step():
+                pass
+        except Overtaken as reason:  # Nothing is broken. If it keeps happening, `lag_s` shows that.
+            logger.info("will %s later: %s", action, reason)
+        except (ArchiveError, OSError, Unavailable) as error:
+            self.last_error = f"failed to {action}: {error}"
+            logger.warning("%s", self.last_error)
 
     def _now_ms(self) -> int | None:
         """Return the cluster clock, or None if this node must leave the archive alone."""

@@ -29,6 +29,10 @@ class ArchiveError(Exception):
     """A step failed, and will be tried again. The message is one line for the operator."""
 
 
+class Overtaken(ArchiveError):
+    """Another node changed the manifest first. Around an election, two nodes can each be in the middle of a step."""
+
+
 class Manifest(NodePart):
     """The writer of the manifest. Its methods raise ArchiveError or OSError.
 
@@ -62,6 +66,8 @@ class Manifest(NodePart):
             reply = await commit(self._log, command, PROPOSE_S)
         except LogError as error:
             raise ArchiveError(str(error)) from None
+        if reply.code == "version_conflict":
+            raise Overtaken("another node has changed the list of history files")
         if reply.code != "ok":
             raise ArchiveError(f"the cluster rejected the change: {reply.code}")
 

@@ -110,6 +110,22 @@ async def test_runs_stay_until_a_majority_has_the_file(nodes: Nodes) -> None:
     assert [len(paths_on(node)) for node in nodes] == [1, 1, 0]
 
 
+async def test_being_overtaken_by_another_leader_is_no_failure(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    run_ids = await finish_runs(nodes[0], 2)
+    advance(nodes, DAY_MS)
+    archiver, rival = (archive_of(node).archiver for node in nodes[:2])
+    make_durable = archiver._manifest._make_durable
+
+    async def overtaken(*arguments) -> None:
+        await make_durable(*arguments)
+        await rival.archive()
+
+    monkeypatch.setattr(archiver._manifest, "_make_durable", overtaken)
+    await archiver._work_off("archive runs", archiver.archive)
+    assert archiver.last_error is None
+    assert archived_ids(nodes[0]) == run_ids
+
+
 async def test_five_members_need_three_copies(nodes: Nodes) -> None:
     nodes += [nodes[0].add_peer(name) for name in ("n4", "n5")]
     disconnect(*nodes[2:])
