@@ -60,7 +60,7 @@ check: $(DEV) site  ## Check lint rules, formatting, types and import layers, an
 check-scripts: $(LINTERS)/.installed  ## Lint new JavaScript files and shell scripts (needs micromamba)
 	$(VENV)/bin/python -m scripts.lint_scripts $(LINTERS)/bin
 
-test: $(DEV)  ## Run the fast tests and a real three-node failover (5 to 7 minutes)
+test: $(DEV)  ## Run the fast tests and a real three-node failover (about 4 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)' $(TEST_FLAGS)
 
 test-all: check-scripts test test-slow test-extended test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)

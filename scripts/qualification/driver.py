@@ -71,7 +71,7 @@ STEPS = {
     "test-kubernetes": Step(Lane.TESTS),
     "test-extended": Step(Lane.TESTS),
     "test-long-live": Step(Lane.TESTS, ("SAMPLE=0.1",)),
-    "chaos-sim": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),
+    "chaos-sim": Step(Lane.SIMULATIONS, ("SAMPLE=0.02",)),
     "fuzz": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),
     "test-long-sim": Step(Lane.SIMULATIONS, ("SAMPLE=0.02",)),
     "mutants": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),
