@@ -6,7 +6,7 @@ import signal
 import socket
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -72,7 +72,8 @@ def test_sigterm_to_both_processes_during_start_up_exits_cleanly(node: Node) -> 
     while not (raft_processes := [child for child in children_of(process) if is_raft_process(child)]):
         os.sched_yield()
     process.send_signal(signal.SIGTERM)
-    os.kill(raft_processes[0], signal.SIGTERM)
+    with suppress(ProcessLookupError):  # On a busy machine, the node can end its child before this line runs.
+        os.kill(raft_processes[0], signal.SIGTERM)
     assert ended(process) == (0, [])
 
 
