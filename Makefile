@@ -63,7 +63,7 @@ check-scripts: $(LINTERS)/.installed  ## Lint new JavaScript files and shell scr
 test: $(DEV)  ## Run the fast tests and a real three-node failover (about 4 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)' $(TEST_FLAGS)
 
-test-all: check-scripts test test-slow test-extended test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 30 minutes)
+test-all: check-scripts test test-slow test-extended test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 40 minutes)
 
 # Two of the three processes mostly wait for their clusters.
 test-slow: test-tools  ## Run the slow, real-cluster and browser tests that the next two targets do not
