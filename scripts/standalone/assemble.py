@@ -28,7 +28,7 @@ PACKAGES = f"{STANDARD_LIBRARY}/site-packages"
 PLATFORM = f"{platform.machine()}-manylinux_2_28"
 """Selects wheels for the oldest glibc that pyarrow supports, whatever the build machine has."""
 COMPILED_IN_PREFIX = "/nonexistent"
-"""Where OpenSSL looks for its configuration and modules. Under the build's path, another user could plant some."""
+"""The prefix of OpenSSL's configuration and modules. Under the build's path, another user could plant some."""
 COMMAND = f'#!/bin/sh\nexec "${{0%/*}}/../{INTERPRETER}" -I -m horae "$@"\n'
 
 UNUSED_IN_STANDARD_LIBRARY = """
