@@ -18,6 +18,8 @@ UPGRADE_TESTS := tests/cluster/docs tests/browser/test_tutorial.py \
 # These cost minutes, and check the chaos suite itself, a whole runbook or a vendored page.
 EXTENDED_TESTS := $(addprefix tests/,chaos/checkers chaos/fuzz chaos/sim/test_simulation.py browser/test_explorer.py \
 	browser/test_reverse_proxy.py cluster/operations/test_recover.py cluster/security/test_install_and_rotate.py)
+# These flood a cluster, or assert how soon a run starts. Other work on the machine would fail them.
+ALONE_TESTS := $(addprefix tests/cluster/,failures jobs security)
 PACKAGES := horae node raftlog statemachine httpapi executor chaos bench sdk/horae_sdk
 SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
 FAST := (smoke or not (slow or cluster))
@@ -40,7 +42,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 # Tests start hundreds of processes. Without bytecode files, each of them would compile the whole program.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check check-scripts test test-all test-slow test-extended test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
+.PHONY: help install demo check check-scripts test test-all test-slow test-alone test-extended test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
 	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-hostile chaos-short mutants fuzz power-cut soak bench-random bench-peers qualify nightly dist wheel release lock clean
 
 help:  ## List the targets
@@ -63,11 +65,13 @@ check-scripts: $(LINTERS)/.installed  ## Lint new JavaScript files and shell scr
 test: $(DEV)  ## Run the fast tests and a real three-node failover (about 4 minutes)
 	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist or kubernetes)' $(TEST_FLAGS)
 
-test-all: check-scripts test test-slow test-extended test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 40 minutes)
+test-all: check-scripts test test-slow test-alone test-extended test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 40 minutes)
 
-# Two of the three processes mostly wait for their clusters.
-test-slow: test-tools  ## Run the slow, real-cluster and browser tests that the next two targets do not
-	$(PYTEST) -n 3 --dist loadgroup -m '$(SLOW)' $(addprefix --ignore=,$(EXTENDED_TESTS) tests/statemachine)
+test-slow: test-tools  ## Run the slow, real-cluster and browser tests that the next three targets do not
+	$(PYTEST) -n 2 --dist loadgroup -m '$(SLOW)' $(addprefix --ignore=,$(ALONE_TESTS) $(EXTENDED_TESTS) tests/statemachine)
+
+test-alone: test-tools  ## Run the real-cluster tests that need an idle machine
+	$(PYTEST) -m '$(SLOW)' $(addprefix --deselect=,$(EXTENDED_TESTS)) $(ALONE_TESTS)
 
 test-extended: test-tools  ## Run the slow tests that .ci/run leaves to `make test-all` and `make qualify`
 	$(PYTEST) -m '$(SLOW)' $(EXTENDED_TESTS)

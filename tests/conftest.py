@@ -26,8 +26,6 @@ from tests.support.ports import free_port
 THREAD_EXIT_TIMEOUT_S = 20
 SHARED_POOLS = ("run-log", "store_", "backup-folder_", "dns_")
 """Thread pools that last as long as the process. Their threads inherit the daemon flag of a test's server thread."""
-TIMED = [ROOT / "tests/cluster" / folder for folder in ("failures", "jobs", "security")]
-"""The folders with the tests that flood a cluster, and those that assert how soon a run starts."""
 NETWORK_GUARD = ROOT / "tests/support/network"
 NETWORK_REPORT = pytest.StashKey[IO[str]]()
 
@@ -76,7 +74,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         folder = item.path.relative_to(ROOT / "tests").parts[0]
         if folder in ("browser", "cluster"):
             item.add_marker(pytest.mark.cluster)
-            item.add_marker(pytest.mark.xdist_group("timed" if item.path.parent in TIMED else folder))
+            item.add_marker(pytest.mark.xdist_group(folder))
         elif folder == "kubernetes":
             item.add_marker(pytest.mark.kubernetes)
             if "HORAE_TEST_KUBERNETES" not in os.environ:  # never touch the cluster in a developer's own kubeconfig

@@ -12,7 +12,8 @@ from node.launcher.client import NodeClient
 from node.launcher.ports import PortBlock
 from node.launcher.process import HORAE, NodePlace, NodeProcess, ensure_secret
 
-START_TIMEOUT_S = 30.0
+START_TIMEOUT_S = 120.0
+"""Seconds to wait for nodes to start. A busy machine can take 30 s only to load their code."""
 STOP_TIMEOUT_S = 35.0
 """Seconds to wait for a node to exit. It exceeds the longest shutdown with default settings (30 s)."""
 PROBE_TIMEOUT_S = 2.0

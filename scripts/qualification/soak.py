@@ -234,9 +234,7 @@ class Soak:
 async def run_soak(root: Path, duration_s: float, seed: int) -> list[tuple[str, bool]]:
     async with (
         run_receiver(root / "receiver") as receiver,
-        LocalCluster(
-            root, flags=NODE_FLAGS, environment={"SSL_CERT_FILE": str(receiver.trusted)}, start_timeout_s=120
-        ) as cluster,
+        LocalCluster(root, flags=NODE_FLAGS, environment={"SSL_CERT_FILE": str(receiver.trusted)}) as cluster,
         Api(cluster.urls) as api,
     ):
         return await Soak(root, cluster, api, receiver, seed).run(duration_s)

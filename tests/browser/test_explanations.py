@@ -29,7 +29,7 @@ def test_job_page_explains_a_failure_a_run_and_a_time(screen: Screen, node: DevN
     screen.see("exit code 3", ANSWER)
     assert screen.driver.current_url.endswith(f"?run_id={run}")
     screen.press("Redrive the run", STATUS)
-    node.wait_until("the run is redriven", lambda: node.call("GET", f"/v1/runs/{run}")["attempt"] == 2, 20)
+    node.wait_until("the run is redriven", lambda: node.call("GET", f"/v1/runs/{run}")["attempt"] == 2)
 
     screen.driver.execute_script("localStorage.setItem('horae-time-zone', 'Asia/Kathmandu')")
     try:
@@ -47,7 +47,7 @@ def test_job_page_shows_missed_ticks_until_they_are_backfilled(screen: Screen, n
         due_s = int(time.time()) + 4
         schedule = {"schedule": "@every 1d", "interval_mode": "anchored", "starts_at": api_time(due_s)}
         job = node.create("missed", misfire_grace_s=1, run_on={"zone": "none"}, **schedule)
-        node.wait_until("the grace is over", lambda: time.time() > due_s + 2, 20)
+        node.wait_until("the grace is over", lambda: time.time() > due_s + 2)
     finally:
         node.call("POST", "/v1/cluster:resume", {})
     screen.open(f"/ui/jobs/{job}")

@@ -74,7 +74,7 @@ def test_cut_is_labelled_at_the_top_in_the_search_and_in_the_download(
     screen.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
     screen.press("Download")
     file = tmp_path / f"{run_id}-attempt-1.log"
-    node.wait_until("the log is downloaded", file.exists, 20)
+    node.wait_until("the log is downloaded", file.exists)
     assert size in file.read_text().partition("\n")[0]
 
 

@@ -13,7 +13,7 @@ import pytest
 
 from node.launcher.process import death_signal
 
-START_TIMEOUT_S = 20.0
+START_TIMEOUT_S = 120.0
 
 
 def program(name: str) -> str:

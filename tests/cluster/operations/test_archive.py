@@ -23,7 +23,7 @@ async def test_archived_runs_survive_two_lost_members_and_a_restore(tmp_path: Pa
         s3["HORAE_BACKUP_STORE_ENDPOINT"] = endpoint
         in_s3 = {"HORAE_ARCHIVE_STORE": archive_store, "HORAE_ARCHIVE_STORE_ENDPOINT": endpoint}
         environment = s3 | (in_s3 if archive_store else {})
-        old = LocalCluster(tmp_path / "old", size=5, flags=FLAGS, environment=environment, start_timeout_s=90)
+        old = LocalCluster(tmp_path / "old", size=5, flags=FLAGS, environment=environment)
         async with old, Api(old.urls) as api:
             job_id = (await create(api, "job", schedule=RARE_SCHEDULE, target={"type": "noop"}))["job_id"]
             for _ in range(3):
@@ -48,7 +48,7 @@ async def test_archived_runs_survive_two_lost_members_and_a_restore(tmp_path: Pa
             backup = (await until("two more scheduled backups", new_backups, 60))[-1]
 
         bucket_at(endpoint).delete(keys_in(endpoint, "archive"))
-        new = LocalCluster(tmp_path / "new", flags=FLAGS, environment=environment, start_timeout_s=90)
+        new = LocalCluster(tmp_path / "new", flags=FLAGS, environment=environment)
         for name, place in new.places.items():
             options = "" if name == "n1" else "--no-history"
             restore = f"horae cluster restore s3://{BUCKET}/{backup} --data-dir {place.data_dir} {options}"

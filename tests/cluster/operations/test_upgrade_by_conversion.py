@@ -99,7 +99,7 @@ async def test_member_that_is_gone_is_removed_with_the_old_release(
 async def start_on_this_build(cluster: LocalCluster, *names: str) -> None:
     cluster.node_environments.clear()
     cluster.start(*(name for name in names if name not in cluster.running))
-    await cluster.wait_ready(*names, timeout_s=60)
+    await cluster.wait_ready(*names)
 
 
 async def kill_while_converting(cluster: LocalCluster, name: str, random: Random) -> None:

@@ -40,6 +40,9 @@ class Callers:
 
     async def ok(self, caller: str, call: str, body: Any = None) -> Any:
         status, text = await self.send(caller, call, json=body)
+        while status == 503 and caller == "red":  # On a slow machine, the flood's own requests can time out.
+            await asyncio.sleep(1)
+            status, text = await self.send(caller, call, json=body)
         assert status < 300, text
         return json.loads(text or "null")
 

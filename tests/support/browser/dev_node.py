@@ -10,10 +10,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from node.launcher.cluster import START_TIMEOUT_S
 from node.launcher.process import HORAE, NodePlace, NodeProcess
 from tests.support.ports import free_port
 
-START_TIMEOUT_S = 30.0
+WAIT_S = 60.0
 POLL_EVERY_S = 0.05
 
 
@@ -78,9 +79,9 @@ class DevNode:
         def reached() -> bool:
             return bool(self.call("GET", f"/v1/runs/{run_id}")["state"] == state)
 
-        self.wait_until(f"run {run_id} is {state}", reached, 20)
+        self.wait_until(f"run {run_id} is {state}", reached)
 
-    def wait_until(self, what: str, condition: Any, timeout_s: float) -> None:
+    def wait_until(self, what: str, condition: Any, timeout_s: float = WAIT_S) -> None:
         wait_until(what, condition, timeout_s, self._node.log_tail)
 
     def _responds(self, path: str) -> bool:

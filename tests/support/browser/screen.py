@@ -17,8 +17,8 @@ from selenium.webdriver.support.wait import WebDriverWait
 
 from tests.support.paths import ROOT
 
-TIMEOUT_S = 45.0
-"""Generous, because the first page of a new browser can take over 15 s on a busy machine."""
+TIMEOUT_S = 180.0
+"""Generous, because a busy machine can take a minute to show a log of ten megabytes."""
 POLL_EVERY_S = 0.05
 TABS_MAX = 60
 SIZES = {"desktop": (1280, 900), "phone": (360, 740)}
