@@ -63,11 +63,14 @@ class Services:
 
     @contextmanager
     def _frozen(self, name: str) -> Iterator[None]:
-        self._processes[name].signal(signal.SIGSTOP)
+        process = self._processes[name]
+        process.signal(signal.SIGSTOP)
         try:
+            if (pid := process.pid) is not None:  # Until it has stopped, a log reader can empty its pipe once more.
+                os.waitid(os.P_PID, pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
             yield
         finally:
-            self._processes[name].signal(signal.SIGCONT)
+            process.signal(signal.SIGCONT)
 
 
 def _pipe_of(place: NodePlace) -> str:
