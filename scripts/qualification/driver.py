@@ -64,17 +64,17 @@ class Step:
 STEPS = {
     "bench-random": Step(Lane.ALONE, ("SAMPLE=0.25",)),
     "chaos-hostile": Step(Lane.ALONE, adds_interfaces=True),
+    "test-upgrade": Step(Lane.FAULTS),
     "chaos-live": Step(Lane.FAULTS, adds_interfaces=True),
     "power-cut": Step(Lane.FAULTS, adds_interfaces=True),
-    "test-upgrade": Step(Lane.FAULTS),
-    "soak": Step(Lane.TESTS, ("SOAK_DURATION=30m",), adds_interfaces=True),
     "test-kubernetes": Step(Lane.TESTS),
     "test-extended": Step(Lane.TESTS),
     "test-long-live": Step(Lane.TESTS, ("SAMPLE=0.1",)),
-    "chaos-sim": Step(Lane.SIMULATIONS, ("SAMPLE=0.02",)),
-    "fuzz": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),
+    "soak": Step(Lane.TESTS, ("SOAK_DURATION=30m",), adds_interfaces=True),
     "test-long-sim": Step(Lane.SIMULATIONS, ("SAMPLE=0.02",)),
     "mutants": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),
+    "fuzz": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),
+    "chaos-sim": Step(Lane.SIMULATIONS, ("SAMPLE=0.02",)),
 }
 
 
