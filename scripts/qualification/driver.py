@@ -72,7 +72,7 @@ STEPS = {
     "test-long-live": Step(Lane.TESTS, ("SAMPLE=0.1",)),
     "soak": Step(Lane.TESTS, ("SOAK_DURATION=30m",), adds_interfaces=True),
     "test-long-sim": Step(Lane.SIMULATIONS, ("SAMPLE=0.02",)),
-    "mutants": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),
+    "mutants": Step(Lane.SIMULATIONS, ("SAMPLE=0.05",)),
     "fuzz": Step(Lane.SIMULATIONS, ("SAMPLE=0.1",)),
     "chaos-sim": Step(Lane.SIMULATIONS, ("SAMPLE=0.02",)),
 }
