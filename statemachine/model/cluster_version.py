@@ -17,7 +17,7 @@ VERSION_FIRST = 7
 """The version of everything that has no `since`."""
 VERSION_MIN = 7
 """The oldest cluster version whose behaviour this build reproduces."""
-VERSION_MAX = 7
+VERSION_MAX = 8
 """The newest cluster version that this build supports. A new cluster starts at this version."""
 
 
