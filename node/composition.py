@@ -35,6 +35,7 @@ from node.service.cluster.service import Cluster
 from node.service.core.base import Dependencies, Identity
 from node.service.core.proposer import Proposer
 from node.service.core.reads import Reads
+from node.service.core.sealer import Sealer
 from node.service.dead_runs import DeadRuns
 from node.service.dry_run import DryRuns
 from node.service.events import RunEvents
@@ -140,15 +141,21 @@ def compose(
         tzdata=identity.tzdata,
         tracer=deps.tracer,
     )
+    reads = Reads(reader=deps.reader, probe=runtime.probe, keys=config.keys)
     shared = Dependencies(
         archive=ArchiveStore(config.node, deps.archive_folder, deps.archive_bucket, peers),
         identity=identity,
         alerts=deps.alerts,
         keys=config.keys,
         log=deps.log,
-        reads=Reads(reader=deps.reader, probe=runtime.probe, keys=config.keys),
+        reads=reads,
         proposer=Proposer(
-            log=deps.log, reader=deps.reader, clock=clock, probe=runtime.probe, time_known_for_s=skews.known_for_s
+            log=deps.log,
+            reader=deps.reader,
+            clock=clock,
+            probe=runtime.probe,
+            sealer=Sealer(reads, config.keys, deps.random.randbytes),
+            time_known_for_s=skews.known_for_s,
         ),
         clock=clock,
         right_of_way=right_of_way,

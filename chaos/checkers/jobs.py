@@ -35,6 +35,7 @@ from chaos.history.queries import (
 )
 from chaos.history.windows import CLOCK_ERROR_MAX_S
 from node.base.clock import unix_ms
+from node.interface.placeholders import PARTS, with_placeholders
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FINAL_STATES, Job, Run, RunState
 from statemachine.model.targets import HttpTarget
@@ -87,8 +88,13 @@ def _differences(job: Job | Definition, definition: JobRequest) -> list[str]:
     return [
         name
         for name, value in expected.items()
-        if getattr(job, name, value) != value and not (value is None and name in _DEFAULTED)
+        if _shown(name, getattr(job, name, value)) != _shown(name, value) and not (value is None and name in _DEFAULTED)
     ]
+
+
+def _shown(name: str, value: Any) -> Any:
+    """Hide a field's credentials, which are stored sealed. The checks of the receivers cover them."""
+    return with_placeholders({name: msgspec.to_builtins(value)}) if name in PARTS else value
 
 
 def completed_jobs_auto_delete(history: History) -> Iterator[Violation]:

@@ -10,6 +10,7 @@ from chaos.history.events import FinalState, Finished, History, Notification, Vi
 from chaos.history.lifetimes import attempts_of
 from chaos.history.queries import Redrives, latest_state, runs_of
 from chaos.history.windows import clock_lag_s
+from node.interface.placeholders import masked_webhook
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Job, Run, RunKind, RunState, SkipReason
 
@@ -272,7 +273,7 @@ def _had_outage(history: History, job: Job, until_s: float) -> bool:
 def _problem(notification: Notification, notify: Notify | None, run: Run) -> str | None:
     is_unavailable = notification.reason == "unavailable"  # The run waits for its destination instead of dying.
     wanted = {notification.event, *(["dead"] if is_unavailable and notification.event == "unhealthy" else [])}
-    if notify is None or not wanted & _events(notify) or notification.url != notify.url:
+    if notify is None or not wanted & _events(notify) or masked_webhook(notification.url) != masked_webhook(notify.url):
         return "the job did not subscribe to it"
     if notification.event == "dead" and (run.state is not RunState.DEAD or notification.failures < notify.threshold):
         return f"the run is {run.state.value}, after {notification.failures} consecutive dead runs"

@@ -97,10 +97,13 @@ def version_changes(before: Job, job: Job) -> list[Change]:
 
 def _hidden_changes(before: Job, job: Job) -> Iterator[Change]:
     """Yield the credentials that have another value behind the same placeholder."""
+    if bool(before.sealed) != bool(job.sealed):
+        return  # Just after an upgrade, only one of them may be sealed yet.
     earlier = {one.keys: one for one in credentials_of(parts_of(before))}
+    resealed = {one.keys for one in job.sealed if one not in before.sealed}
     for one in credentials_of(parts_of(job)):
         old = earlier.get(one.keys)
-        if old is not None and old.shown == one.shown and old.value != one.value:
+        if old is not None and old.shown == one.shown and (old.value != one.value or one.keys in resealed):
             yield Change(path=one.path, old=old.shown, new=NEW_SECRET)
 
 

@@ -1,7 +1,7 @@
 """Warnings about a job that is valid, but probably not what its author meant. The CLI uses this module too."""
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -9,21 +9,19 @@ import msgspec
 from executor.base.secret_refs import is_secret_name
 from executor.base.text import url_head
 from node.base.day_fields import day_field_warnings
-from node.interface.placeholders import Credential, credentials_of
+from node.interface.placeholders import Credential
 
 SECRET_IN_ARGS = (
     "args contains ${secret:...}, which is sent as literal text. "
     "To send a secret, refer to it in the target, such as in a header, the body or a variable."
 )
 NOT_ENCRYPTED = "looks like a credential. It is stored unencrypted, and cannot be read back."
-CREDENTIALS_NAMED_MAX = 10
 
 
-def job_warnings(args: Any, schedule: str | Sequence[str] | None, parts: Mapping[str, Any]) -> list[str]:
-    """Return the warnings about a job. `args` is a JSON value or its encoding. `parts` has `target` and `notify`."""
+def job_warnings(args: Any, schedule: str | Sequence[str] | None) -> list[str]:
+    """Return the warnings about a job. `args` is a JSON value or its encoding."""
     encoded = args if isinstance(args, bytes) else msgspec.json.encode(args)
     warnings = [SECRET_IN_ARGS] if b"${secret:" in encoded else []
-    warnings += map(credential_warning, credentials_of(parts)[:CREDENTIALS_NAMED_MAX])
     return [*warnings, *day_field_warnings(schedule)] if schedule else warnings
 
 

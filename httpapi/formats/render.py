@@ -16,7 +16,6 @@ from node.interface.dead_runs import DeadGroups
 from node.interface.edits import Step
 from node.interface.explanations import Explanation, Verdict
 from node.interface.jobs import JobChanged, JobCreated, JobDeleted, JobValidated, JobView, Preview, Upcoming, job_state
-from node.interface.placeholders import parts_of
 from node.interface.runs import Heartbeat, RunCancelled
 from node.policy.resources import days_of
 from node.service.backfills import BackfillPlan, BackfillView
@@ -204,7 +203,7 @@ def effects(result: JobChanged | JobCreated | JobDeleted) -> Json:
 def warnings(job: Job | JobRequest, result: JobCreated | JobChanged) -> Json:
     """Return the warnings about a job that was saved, if there are any."""
     schedule = job.schedule if isinstance(job, JobRequest) else job.expressions
-    found = [*job_warnings(job.args, schedule, parts_of(job)), *result.warnings]
+    found = [*job_warnings(job.args, schedule), *result.warnings]
     return {"warnings": found} if found else {}
 
 

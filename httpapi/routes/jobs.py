@@ -558,7 +558,7 @@ async def rollback(
 
     async def rolled_back(job: Job) -> JobPut:
         old, _, _ = await api.jobs.version_pair(job.job_id, body.to_version, job.version)
-        request, asked = job_request(restored(old)), {"to_version": body.to_version}
+        request, asked = job_request(restored(api.jobs.with_credentials(old))), {"to_version": body.to_version}
         return JobPut(job=job.job_id, request=request, patch=asked, restored_version=old.version)
 
     return await _edit(api, job_id, version, key, rolled_back)

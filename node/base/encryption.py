@@ -2,6 +2,9 @@
 
 A ciphertext is bound to its team, name and version, so it cannot be decrypted if it is copied to another record. Its
 first byte identifies the format, and the record holds the fingerprint of the encryption key.
+
+The credentials in jobs are encrypted with a data key, which is stored like a secret. A rotation therefore re-encrypts
+that key and no job.
 """
 
 from collections.abc import Callable
@@ -9,7 +12,7 @@ from functools import lru_cache
 
 import msgspec
 from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM, AESSIV
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
@@ -20,6 +23,8 @@ _PURPOSE = b"horae secrets of teams"
 _FORMAT = b"\x01"
 NONCE_BYTES = 12
 """Nonces are random. A collision is negligible among the few million values that a cluster encrypts."""
+DATA_KEY_BYTES = 64
+"""AES-256-SIV takes two keys."""
 
 
 class DecryptionError(Exception):
@@ -55,6 +60,24 @@ class SecretCipher:
             raise DecryptionError
         try:
             return _cipher(key).decrypt(nonce, ciphertext, _associated_data(secret)).decode()
+        except InvalidTag:
+            raise DecryptionError from None
+
+
+class DataKey:
+    """Cipher for the credentials in jobs. AES-SIV is deterministic, so ciphertexts tell whether a text has changed."""
+
+    def __init__(self, name: str, secret_value: str) -> None:
+        self.name = name
+        self._cipher = AESSIV(bytes.fromhex(secret_value))
+
+    def encrypt(self, team: str, text: str) -> bytes:
+        return self._cipher.encrypt(text.encode(), [team.encode()])
+
+    def decrypt(self, team: str, ciphertext: bytes) -> str:
+        """Return the text. Raises DecryptionError, also for the text of another team."""
+        try:
+            return self._cipher.decrypt(ciphertext, [team.encode()]).decode()
         except InvalidTag:
             raise DecryptionError from None
 

@@ -130,6 +130,8 @@ class ClaimFeed:
         job = latest if latest.version == run.job_version else view.job_version(run.job_id, run.job_version) or latest
         team, key = view.team(run.team), parse_run_id(run.run_id) if run.kind is RunKind.BACKFILL else None
         denial = view.missing_grant(job)
+        if job.sealed and denial is None and job.version == run.job_version:
+            job = self._secrets.opened(job, view)
         needs_secrets = denial is None and job.version == run.job_version and _REFERENCE in _encode(job.target)
         secrets: dict[str, str] = {}
         errors: dict[str, str] = {}

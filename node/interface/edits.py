@@ -33,7 +33,7 @@ class Step(NamedTuple):
 
 def changed_fields(before: Job, job: Job) -> list[str]:
     """Return the API names of the top-level fields in which two definitions differ."""
-    return [name for name, stored in VERSIONED_FIELDS.items() if getattr(before, stored) != getattr(job, stored)]
+    return [name for name, stored in VERSIONED_FIELDS.items() if before.whole(stored) != job.whole(stored)]
 
 
 def edits_in(versions: Sequence[Job]) -> Iterator[tuple[Job, Job]]:

@@ -6,7 +6,7 @@ is unchanged and the target names no new host.
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import Any, NamedTuple
 
 import msgspec
@@ -17,6 +17,7 @@ from executor.base.text import url_head
 from executor.http.signing import SECRET_MASK
 from node.alerts.destinations import fingerprint, has_password, is_masked, masked
 from node.interface.errors import FieldError, Invalid
+from statemachine.model.records import Job, Team
 
 PLACEHOLDER = "********"
 PARTS = ("target", "notify")
@@ -47,14 +48,18 @@ class Credential(NamedTuple):
 
     @property
     def path(self) -> str:
-        """The field, such as `target.argv[2]`."""
-        return "".join(f"[{key}]" if isinstance(key, int) else f".{key}" for key in self.keys)[1:]
+        return path_of(self.keys)
 
     @property
     def can_change_unseen(self) -> bool:
         """True if another value can have the same placeholder."""
         has_fingerprint = self.keys[0] == "notify" and self.shown != SECRET_MASK and not has_reference(self.value)
         return not has_fingerprint or has_password(self.value)
+
+
+def path_of(keys: Keys) -> str:
+    """Return the name of a field, such as `target.argv[2]`."""
+    return "".join(f"[{key}]" if isinstance(key, int) else f".{key}" for key in keys)[1:]
 
 
 def credentials_of(definition: Json) -> list[Credential]:
@@ -113,12 +118,15 @@ def parts_of(record: object) -> dict[str, Any]:
     return {part: msgspec.to_builtins(getattr(record, part)) for part in PARTS if hasattr(record, part)}
 
 
-def with_stored_credentials[Request: msgspec.Struct](request: Request, stored: object | None) -> Request:
-    """Return a request for a job or a team with the values that its placeholders stand for. Raises Invalid."""
+def with_stored_credentials[Request: msgspec.Struct](request: Request, stored: Job | Team | None) -> Request:
+    """Return a request for a job or a team with the values that its placeholders stand for. Raises Invalid.
+
+    `stored` must have been opened. A credential that is still sealed is lost, and has no value to keep.
+    """
     if _ENCODED_PLACEHOLDER not in msgspec.json.encode([getattr(request, part, None) for part in PARTS]):
         return request
     new, old = parts_of(request), parts_of(stored)
-    known = _StoredValues(old)
+    known = _StoredValues(old, lost={one.keys for one in stored.sealed} if stored else ())
     new_hosts = _hosts(new.get("target") or {}) - _hosts(old.get("target") or {})
     values, errors = {}, []
     for one in (one for one in credentials_of(new) if one.is_placeholder):
@@ -139,10 +147,10 @@ def with_stored_credentials[Request: msgspec.Struct](request: Request, stored: o
 class _StoredValues:
     """The credentials of a stored definition, by their places and placeholders."""
 
-    def __init__(self, stored: Json) -> None:
-        self._values: dict[tuple[object, ...], dict[Keys, str]] = {}
+    def __init__(self, stored: Json, lost: Container[Keys]) -> None:
+        self._values: dict[tuple[object, ...], dict[Keys, str | None]] = {}
         for one in credentials_of(stored):
-            self._values.setdefault(_identity(one, stored), {})[one.keys] = one.value
+            self._values.setdefault(_identity(one, stored), {})[one.keys] = None if one.keys in lost else one.value
 
     def value_of(self, placeholder: Credential, definition: Json) -> str | None:
         """Return the stored value. An entry may move within its list, unless another has the same placeholder."""

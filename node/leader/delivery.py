@@ -22,6 +22,7 @@ from node.interface.responses import MissedTicksResponse
 from node.leader.excerpts import includes_output, without_excerpts
 from node.leader.log_tails import LogTails
 from node.policy.make_up import report_missed
+from node.policy.sealing import describe_lost
 from node.runner.target_secrets import SecretMissing, TargetSecrets
 from statemachine.model.job_spec import NotifyEvent
 from statemachine.model.records import Job, Notification
@@ -219,6 +220,10 @@ def digest_message_of(
     )
 
 
+def _describe_lost(notification: Notification) -> str:
+    return describe_lost(f"notify.{notification.sealed[0].keys[0]}")
+
+
 def _due_at(notification: Notification) -> str:
     key = parse_run_id(notification.run_id)
     assert key is not None, "a notification always refers to a run"
@@ -254,7 +259,9 @@ class Delivery(NodePart):
 
     async def send(self, notification: Notification) -> str | None:
         """Send a notification from the outbox."""
-        notification = without_excerpts(notification)
+        notification = self._secrets.opened(without_excerpts(notification))
+        if notification.sealed:
+            return _describe_lost(notification)
         team, job = notification.team, self._job(notification.job_id)
         if notification.to is None:
             body = body_of(notification, job, self._config.public_url, self._missed(notification))
@@ -275,7 +282,9 @@ class Delivery(NodePart):
     async def send_digest(self, notifications: Sequence[Notification]) -> str | None:
         """Send notifications from the outbox that have the same team and destination in one message."""
         notifications = [without_excerpts(item) for item in notifications]
-        first = notifications[0]
+        first = self._secrets.opened(notifications[0])
+        if first.sealed:
+            return _describe_lost(first)
         if first.to is None:
             body = digest_body_of(notifications, self._job, self._config.public_url, self._missed)
             return await self.post(first.team, first.url, first.signing_secret, digest_id(notifications), body)

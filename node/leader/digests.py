@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from statemachine.model.limits import OUTBOX_TEAM_MAX
-from statemachine.model.records import Notification
+from statemachine.model.records import Notification, Sealed
 
 SINGLES_MAX = 5
 """Messages that a destination gets at once and one by one within WINDOW_S. Further ones wait for a digest."""
@@ -27,10 +27,13 @@ class Channel(NamedTuple):
     to: str | None
     url: str
     signing_secret: str | None
+    sealed: tuple[Sealed, ...]
 
 
 def channel_of(notification: Notification) -> Channel:
-    return Channel(notification.team, notification.to, notification.url, notification.signing_secret)
+    return Channel(
+        notification.team, notification.to, notification.url, notification.signing_secret, notification.sealed
+    )
 
 
 class Pacer:

@@ -1,4 +1,4 @@
-"""Re-encrypt stored secrets under the primary encryption key. Active on the leader only.
+"""Re-encrypt stored secrets and data keys under the primary encryption key. Active on the leader only.
 
 Each record names its key, so the work resumes after a failover. The state machine counts the secrets of each key, so an
 idle check reads no secrets.
@@ -64,7 +64,7 @@ class ReencryptionLoop(NodePart):
         after, self._after = self._after, None
         old_keys = self._old_keys(view)
         items: list[ReencryptItem] = []
-        for secret in islice(view.secrets(None, after), SCANNED_MAX if old_keys else 0):
+        for secret in islice(view.secrets_and_data_keys(None, after), SCANNED_MAX if old_keys else 0):
             self._after = (secret.team, secret.name)
             if secret.key not in old_keys:
                 continue

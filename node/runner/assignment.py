@@ -57,7 +57,7 @@ class Definition:
     job: Job
     target: Mapping[str, Any] = field(repr=False)
     needs_secrets: bool = True
-    """False if the target is known to have no secret references or run values."""
+    """False if the target is known to have no credentials, secret references or run values."""
     run_values: RunValues | None = None
     """Set if the target has run values. Such a definition belongs to one claim, and is not cached."""
     resolved: ResolvedTarget | None = None
@@ -275,7 +275,8 @@ class AttemptBuilder:
         if cached is not None and self._is_current(cached):
             self._definitions.move_to_end((job_id, version))
             return cached
-        job = view.job_version(job_id, version) if cached is None else cached.job
+        # A worker that got a job still sealed may since have got it from a member that has the key.
+        job = view.job_version(job_id, version) if cached is None or cached.job.sealed else cached.job
         if job is None:
             return None
         if job.has_run_values:
@@ -301,7 +302,7 @@ class AttemptBuilder:
     def _define(self, job: Job, run_id: str, run_values: RunValues | None = None) -> Definition:
         target = msgspec.to_builtins(job.target)
         size_bytes = DEFINITION_OVERHEAD_BYTES + 2 * len(encode(job))
-        needs_secrets = b"${" in _pack(target) or bool(credentials_in(target))
+        needs_secrets = bool(job.sealed) or b"${" in _pack(target) or bool(credentials_in(target))
         definition = Definition(
             job=job, target=target, needs_secrets=needs_secrets, run_values=run_values, size_bytes=size_bytes
         )
@@ -316,7 +317,7 @@ class AttemptBuilder:
         job, target = definition.job, definition.target
         if definition.needs_secrets:
             try:
-                definition.resolved = self._secrets.resolve(job.team, target, definition.run_values)
+                definition.resolved = self._secrets.resolve(job, target, definition.run_values)
             except SecretMissing, ValueError:  # The attempt reports it, unless it is corrected by then.
                 return
             target = definition.resolved.target

@@ -501,7 +501,7 @@ class Attempts:
         attempt, prepared = running.attempt, assignment.prepared
         definition, resolved = attempt.definition, attempt.definition.resolved
         if resolved is None or not self.secrets.is_current(attempt.team, resolved):
-            resolved, prepared = self.secrets.resolve(attempt.team, definition.target, definition.run_values), None
+            resolved, prepared = self.secrets.resolve(definition.job, definition.target, definition.run_values), None
         running.secrets = resolved
         if attempt.kind in self._durable:  # It masks its own output, because the secrets may change before an attach.
             return replace(assignment, target=resolved.target, secret_values=resolved.values)

@@ -5,11 +5,13 @@ a claim is applied after every write that was acknowledged before it.
 """
 
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Protocol
 from weakref import WeakValueDictionary
+
+import msgspec
 
 from executor.base.credentials import credentials_in
 from executor.base.interface import Outcome
@@ -17,7 +19,9 @@ from executor.base.masking import Masks, SecretValue, masked_paced
 from executor.base.run_values import RunValues
 from executor.base.secret_refs import expand, needs_expansion
 from node.base.encryption import DecryptionError, MissingKey, SecretCipher
-from statemachine.model.records import Secret
+from node.interface.placeholders import path_of
+from node.policy.sealing import DataKeys, describe_lost
+from statemachine.model.records import Job, Notification, Secret
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
@@ -55,6 +59,10 @@ class SecretSource(Protocol):
         """Return the current value of a team's secret. Raises SecretMissing."""
         ...
 
+    def opened(self, job: Job) -> Job:
+        """Return a job with those of its sealed credentials that can be decrypted here."""
+        ...
+
 
 def resolve_target(
     target: Mapping[str, Any], value_of: Callable[[str], SecretValue], run: RunValues | None = None
@@ -84,9 +92,14 @@ class CachedSecrets:
         self._values.clear()
         self._texts.clear()
 
-    def resolve(self, team: str, target: Mapping[str, Any], run: RunValues | None = None) -> ResolvedTarget:
-        """Substitute the team's secrets and `run`. Raises SecretMissing, or ValueError if the result is invalid."""
-        return resolve_target(target, partial(self._value, team), run)
+    def resolve(self, job: Job, target: Mapping[str, Any], run: RunValues | None) -> ResolvedTarget:
+        """Return the job's `target` with its credentials, secrets and `run`. Raises SecretMissing or ValueError."""
+        if job.sealed:
+            job = self._source.opened(job)
+            if lost := [one for one in job.sealed if one.keys[0] == "target"]:
+                raise SecretMissing(describe_lost(path_of(lost[0].keys)))
+            target = msgspec.to_builtins(job.target)
+        return resolve_target(target, partial(self._value, job.team), run)
 
     def is_current(self, team: str, resolved: ResolvedTarget) -> bool:
         """Return whether `resolve` would give the same result again."""
@@ -119,6 +132,13 @@ class TargetSecrets:
         with self._reader.read_view() as view:
             return self._decrypt(view.secret(team, name), team, name)
 
+    def opened[Record: Job | Notification](self, record: Record, view: ReadView | None = None) -> Record:
+        """Return a record with the credentials that this node can decrypt. The others stay in `sealed`."""
+        if not record.sealed:
+            return record
+        with self._reader.read_view() if view is None else nullcontext(view) as current:
+            return DataKeys(current, self._cipher).opened(record)
+
     def resolve(self, team: str, target: Mapping[str, Any]) -> ResolvedTarget:
         """Substitute the team's secrets into a target. Raises SecretMissing, or ValueError if the result is invalid."""
         if not needs_expansion(target):
@@ -142,10 +162,11 @@ class TargetSecrets:
             expand(target, value_of)
         return values, errors
 
-    def values(self, team: str, target: Mapping[str, Any]) -> tuple[str, ...]:
-        """Return the current values of the secrets that the target refers to, without those that are missing."""
+    def values(self, job: Job) -> tuple[str, ...]:
+        """Return the values to mask for a job: those of its target's secrets that exist, and its credentials."""
         with self._reader.read_view() as view:
-            return tuple(self.referenced(view, team, target)[0].values())
+            target = msgspec.to_builtins(self.opened(job, view).target)
+            return *self.referenced(view, job.team, target)[0].values(), *credentials_in(target)
 
     def _decrypt(self, secret: Secret | None, team: str, name: str) -> SecretValue:
         if secret is None:

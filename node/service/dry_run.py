@@ -15,6 +15,7 @@ from node.service.calendars import Calendars
 from node.service.core.base import Dependencies
 from node.service.core.proposer import Proposer
 from node.service.core.reads import Reads
+from node.service.core.sealer import Sealer
 from node.service.groups import Groups
 from node.service.jobs import Jobs
 from node.service.search.history import RunHistory
@@ -48,7 +49,8 @@ class DryRun:
     def __init__(self, deps: Dependencies, history: RunHistory, base: ReadView) -> None:
         overlay = base.overlay()
         self._deps, self._history, self._view = deps, history, ReadView(overlay, overlay.tables)
-        own = dataclasses.replace(deps, reads=_Reads(deps.reads, self._view), proposer=_Proposer(deps, overlay))
+        reads = _Reads(deps.reads, self._view)
+        own = dataclasses.replace(deps, reads=reads, proposer=_Proposer(deps, reads, overlay))
         self.jobs = _Jobs(own, history=history)
         self.teams = Teams(own)
         self.calendars = _Calendars(own)
@@ -108,12 +110,13 @@ class _Reads(Reads):
 
 
 class _Proposer(Proposer):
-    def __init__(self, deps: Dependencies, overlay: Transaction) -> None:
+    def __init__(self, deps: Dependencies, reads: Reads, overlay: Transaction) -> None:
         super().__init__(
             log=deps.log,
             reader=deps.reads.reader,
             clock=deps.clock,
             probe=deps.reads._probe,
+            sealer=Sealer(reads, deps.keys, deps.random_bytes),
             time_known_for_s=lambda: float("inf"),
         )
         self._overlay, self._node = overlay, deps.identity.node

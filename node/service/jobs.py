@@ -224,6 +224,10 @@ class Jobs(BaseService):
         with await self._reads.open(consistency) as (view, read):
             return *find_pair(_versions(view, job_id), first, second), read
 
+    def with_credentials(self, job: Job) -> Job:
+        """Return a version of a job with its credentials, to save it again. It must not be shown."""
+        return self._sealer.opened(job)
+
     async def labels(
         self, *, team: str | None = None, consistency: Consistency = "linearizable"
     ) -> tuple[LabelListResponse, Read]:
@@ -516,8 +520,9 @@ class Jobs(BaseService):
         _check_preconditions(put, stored)
         if stored is None:
             return self._plan_create(view, put, digest, now_ms)
-        job = self._admit_put(put, stored.job_id, now_ms, _changeable(stored))
-        if is_same_definition(job, stored):
+        opened = self._sealer.opened(_changeable(stored))
+        job = self._admit_put(put, stored.job_id, now_ms, opened)
+        if is_same_definition(job, opened):
             return _unchanged(view, stored)
         if is_by_name and self._has_run_before(view, job, stored):
             return replace(_unchanged(view, stored), is_abandoned=is_waiting(view, stored))

@@ -13,17 +13,18 @@ from node.alerts.message import Message
 from node.base.clock import rfc3339
 from node.base.names import identifier_error
 from node.interface.errors import Conflict, FieldError, Invalid
-from node.interface.placeholders import masked_webhook
+from node.interface.placeholders import masked_webhook, path_of
 from node.interface.responses import DeliveryResultResponse
 from node.interface.shared_limit import SharedLimit
 from node.leader.delivery import Delivery
+from node.policy.sealing import describe_lost
 from node.policy.validation import field_errors, notify_errors
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.reads import live_job
 from statemachine.model.fields import limit_errors
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import TEAM_LENGTH_MAX
-from statemachine.model.records import Job, NotificationFailure
+from statemachine.model.records import Job, NotificationFailure, Team
 from statemachine.queries.read_view import ReadView
 
 TEST_DELIVERIES_MAX = 16
@@ -42,8 +43,8 @@ class Notifications(BaseService):
         """Send a test message to each of the job's destinations. Raises NotFound, or Conflict if it has none."""
         with await self._reads.open() as (view, _):
             job = live_job(view, job_id)
-            notify = _notify_of(view, job)
-        return await self._test(job.team, job, notify)
+            owner = job if job.notify else view.team(job.team)
+        return await self._test(job.team, job, self._opened_notify(owner))
 
     async def test_team(self, team: str, to: Sequence[str] = ()) -> Sequence[DeliveryResultResponse]:
         """Send a test message to `to`, or else to the team's default destinations. Raises Invalid or Conflict."""
@@ -60,7 +61,16 @@ class Notifications(BaseService):
             raise Invalid(errors=found)
         with await self._reads.open() as (view, _):
             record = view.team(team)
-        return await self._test(team, None, notify or (record.notify if record else None))
+        return await self._test(team, None, notify or self._opened_notify(record))
+
+    def _opened_notify(self, owner: Job | Team | None) -> Notify | None:
+        """Return the settings of a job or team with their credentials. Raises Conflict if one is lost."""
+        if owner is None:
+            return None
+        opened = self._sealer.opened(owner)
+        if lost := [one for one in opened.sealed if one.keys[0] == "notify"]:
+            raise Conflict(f"Nothing was sent: {describe_lost(path_of(lost[0].keys))}.")
+        return opened.notify
 
     async def _test(self, team: str, job: Job | None, notify: Notify | None) -> Sequence[DeliveryResultResponse]:
         if notify is None or not notify.destinations:

@@ -11,8 +11,6 @@ from functools import partial
 from io import BytesIO
 from typing import Unpack
 
-import msgspec
-
 from executor.base.masking import MaskedOutput, masked_paced
 from executor.base.pacing import CURRENT_TEAM, write_paced
 from node.archive.selection import END, Newest, Selection, bound_at
@@ -354,7 +352,7 @@ class Runs(BaseService):
         if job is None:
             return ()
         CURRENT_TEAM.set(job.team)
-        return self._secrets.values(job.team, msgspec.to_builtins(job.target))
+        return self._secrets.values(job)
 
 
 def _clamped(token: int) -> int:

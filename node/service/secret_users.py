@@ -5,7 +5,9 @@ from itertools import islice
 import msgspec
 
 from executor.base.secret_refs import secret_names
+from node.base.encryption import SecretCipher
 from node.base.wording import plural
+from node.policy.sealing import DataKeys
 from node.service.core.paging import in_turns
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import Job
@@ -16,14 +18,15 @@ JOBS_SEARCHED_MAX = 50_000
 JOBS_NAMED_MAX = 10
 
 
-async def users_of_secret(view: ReadView, team: str, name: str) -> list[str]:
+async def users_of_secret(view: ReadView, cipher: SecretCipher, team: str, name: str) -> list[str]:
     """Return phrases that name the users of a secret, and the jobs that were too many to search."""
+    opened = DataKeys(view, cipher).opened  # A reference can be part of a sealed text.
     jobs = in_turns(islice(view.jobs_after(team), JOBS_SEARCHED_MAX))
-    names = sorted([job.name async for job in jobs if _job_uses(job, name)])
+    names = sorted([job.name async for job in jobs if _job_uses(opened(job), name)])
     users = [f"job {job_name}" for job_name in names[:JOBS_NAMED_MAX]]
     if more := len(names[JOBS_NAMED_MAX:]):
         users.append(plural(more, "more job"))
-    if (settings := view.team(team)) is not None and name in _names_in_notify(settings.notify):
+    if (settings := view.team(team)) is not None and name in _names_in_notify(opened(settings).notify):
         users.append(f"the default notifications of team {team}")
     if (unread := view.team_use(team).jobs - JOBS_SEARCHED_MAX) > 0:
         users.append(f"possibly {plural(unread, 'job')} beyond the {JOBS_SEARCHED_MAX:,} that were searched")

@@ -19,7 +19,7 @@ from node.service.core.idempotency import is_next_version
 from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.secret_users import users_of_secret
 from node.service.teams import TeamNames
-from node.session.key_check import newer_reports
+from node.session.key_check import uses_removed_key
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DEFAULT_TEAM
 from statemachine.model.limits import TEAM_LENGTH_MAX
@@ -131,7 +131,7 @@ class Secrets(BaseService):
 
     async def _check_unused(self, team: str, name: str) -> None:
         async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
-            users = [] if view.secret(team, name) is None else await users_of_secret(view, team, name)
+            users = [] if view.secret(team, name) is None else await users_of_secret(view, self._cipher, team, name)
         if users:
             raise Conflict(
                 f"Secret {name} is used by {', '.join(users)}. Their attempts or notifications would fail without it. "
@@ -148,10 +148,9 @@ class Secrets(BaseService):
 
     async def _check_key(self) -> None:
         """Raise Unavailable if this node would encrypt with a key that the others have removed."""
-        own = self._deps.keys.report()
         with await self._reads.open() as (view, _):
-            newer = newer_reports(view, self._deps.keys)
-        if own is not None and any(own.encryption_keys[0] not in report.encryption_keys for report in newer):
+            is_outdated = uses_removed_key(view, self._deps.keys)
+        if is_outdated:
             raise Unavailable(
                 "The secret was not saved: this node missed a rotation of the encryption key. Copy the current cluster "
                 "secret file to it."

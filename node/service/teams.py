@@ -88,7 +88,8 @@ class Teams(BaseService):
 
     async def _stored(self, team: str) -> Team | None:
         with await self._reads.open() as (view, _):
-            return view.team(team)
+            record = view.team(team)
+        return record and self._sealer.opened(record)
 
 
 class TeamNames:

@@ -22,6 +22,12 @@ def newer_reports(view: ReadView, keys: KeyStore) -> list[KeyReport]:
     return [] if keyring is None else [report for report in reports if report.version > keyring.version]
 
 
+def uses_removed_key(view: ReadView, keys: KeyStore) -> bool:
+    """Return whether this node would encrypt with a key that the others have removed."""
+    own = keys.report()
+    return any(own and own.encryption_keys[0] not in report.encryption_keys for report in newer_reports(view, keys))
+
+
 class KeyCheck:
     """Detector of missing encryption keys."""
 

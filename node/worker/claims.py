@@ -156,6 +156,10 @@ class Claims:
         claim = self._claims.get(run_id)
         return claim.completion_token if claim is not None and claim.run.token == fence_token else None
 
+    def opened(self, job: Job) -> Job:
+        """Return the job as it is. The gateway has opened what it could, and a worker has no key."""
+        return job
+
     def secret_value(self, team: str, name: str) -> SecretValue:
         value = self._secrets.get((team, name)) or SecretMissing(f"this worker has not received the secret {name}")
         if isinstance(value, SecretMissing):

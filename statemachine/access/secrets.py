@@ -8,6 +8,7 @@ import msgspec
 
 from statemachine.model.fair_share import within_share
 from statemachine.model.limits import (
+    DATA_KEY_TEAM,
     SECRET_NAME_LENGTH_MAX,
     SECRET_SEALED_BYTES_MAX,
     SECRETS_MAX,
@@ -17,7 +18,7 @@ from statemachine.model.limits import (
 )
 from statemachine.model.records import Secret
 from statemachine.protocol.codec import decode_secret, encode
-from statemachine.protocol.commands import DeleteSecret, PutSecret, ReencryptSecrets, SecretReply
+from statemachine.protocol.commands import AddDataKey, DeleteSecret, PutSecret, ReencryptSecrets, SecretReply
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import secret_key, team_prefix
 from statemachine.store.usage import add_to_count
@@ -40,6 +41,16 @@ def put_secret(ctx: ApplyContext, command: PutSecret) -> SecretReply:
     stored = msgspec.structs.replace(secret, version=version + 1, created_ms=created_ms, updated_ms=ctx.now_ms)
     _store(ctx, stored, before)
     return SecretReply(version=stored.version)
+
+
+def add_data_key(ctx: ApplyContext, command: AddDataKey) -> SecretReply:
+    """Store a data key. The first of a name stays, because texts may have been sealed with it. No limit applies."""
+    secret = command.secret
+    if secret.team != DATA_KEY_TEAM or not all(is_valid(secret) for _, is_valid in _CHECKS):
+        return SecretReply(code="malformed", detail="the data key is out of range")
+    if secret_of(ctx, secret.team, secret.name) is None:
+        _store(ctx, secret, None)
+    return SecretReply()
 
 
 def reencrypt_secrets(ctx: ApplyContext, command: ReencryptSecrets) -> SecretReply:

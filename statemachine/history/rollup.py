@@ -11,6 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from statemachine.access.sealing import sealed_texts_of
 from statemachine.history.activity import NO_TEAM, record_activity
 from statemachine.history.missed_ticks import is_expected_loss, joined, missed_in
 from statemachine.history.notifications import enqueue_notification, events_of, has_output, with_notified
@@ -196,7 +197,8 @@ def _queue(
     for notification in _per_destination(ctx, notify, _notification(job, notify, event, stats, entry), entry):
         # A webhook that lists its events gets each on its own, as before digests existed. Output cannot be summarized.
         may_digest = event != "output" and (notification.to is not None or is_watched(ctx, job))
-        if enqueue_notification(ctx, replace(notification, may_digest=may_digest, missed=missed)):
+        sealed = sealed_texts_of(ctx, job, notification)
+        if enqueue_notification(ctx, replace(notification, may_digest=may_digest, missed=missed, sealed=sealed)):
             stats = with_notified(stats, event, ctx.now_ms)
     return stats
 

@@ -84,7 +84,7 @@ def _is_repaired(ctx: ApplyContext, job: Job, stats: JobStats) -> bool:
     """Return whether the job's target or args were edited after the last attempt of its last dead run began."""
     run = ctx.run(str(stats.last_failure_run_id))
     failed = None if run is None else definition_at(ctx, job.job_id, run.job_version)
-    return failed is not None and (failed.target, failed.args) != (job.target, job.args)
+    return failed is not None and (failed.whole("target"), failed.args) != (job.whole("target"), job.args)
 
 
 def _has_ended(ctx: ApplyContext, job: Job) -> bool:

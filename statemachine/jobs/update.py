@@ -161,5 +161,5 @@ def _adapt_runs(ctx: ApplyContext, job: Job, before: Job) -> None:
         mark_active_runs(ctx, job)
     if job.group not in (None, before.group):
         count_attempts_in_group(ctx, job)
-    if (job.target, job.run_on) != (before.target, before.run_on):  # A backoff or Retry-After was for the old ones.
-        retry_at_once(ctx, job)
+    if (job.whole("target"), job.run_on) != (before.whole("target"), before.run_on):
+        retry_at_once(ctx, job)  # A backoff or Retry-After was for the old ones.

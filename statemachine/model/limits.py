@@ -44,6 +44,8 @@ SECRET_NAME_LENGTH_MAX = 63
 SECRETS_TEAM_MAX = 256
 SECRETS_MAX = 10_000
 """Secrets of all teams: about 160 MB at most."""
+DATA_KEY_TEAM = "!"
+"""The owner of the secrets that are data keys. No team can have this name, so no job can refer to one."""
 REENCRYPTED_SECRETS_MAX = 16
 """Secrets in one ReencryptSecrets command: 272 KiB at most."""
 SECRET_SEALED_BYTES_MAX = 17 * 1024

@@ -11,7 +11,7 @@ from typing import Annotated, Literal, NamedTuple, get_args
 
 import msgspec
 
-from statemachine.model.cluster_version import OMIT_DEFAULT
+from statemachine.model.cluster_version import OMIT_DEFAULT, since
 from statemachine.model.fields import doc
 from statemachine.model.job_spec import DeliveryMode, JobSpec, KeepDays, KeepRuns, Notify, NotifyEvent, OverlapPolicy
 from statemachine.model.limits import (
@@ -165,6 +165,23 @@ class TickMoves(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The ticks after `since_ms` that were moved to a time before it. They stay excluded, and do not move again."""
 
 
+@since(8)
+class Sealed(Record, frozen=True, kw_only=True):
+    """A text with a credential, encrypted by the proposer. The field that `keys` lead to holds its placeholder.
+
+    Equal texts of one team have equal ciphertexts under one data key, so they can be compared without it.
+    """
+
+    keys: tuple[str | int, ...]
+    """The place in the job or team, such as ("target", "headers", "Authorization")."""
+    data_key: str
+    """The name of the secret of DATA_KEY_TEAM that encrypts it."""
+    ciphertext: bytes
+
+
+SealedTexts = Annotated[tuple[Sealed, ...], since(8)]
+
+
 class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """A stored job: its spec, its parsed times and its status. Ticks never rewrite it.
 
@@ -222,10 +239,15 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """The run of an earlier time that a node or worker held when the one-off was moved."""
     moves: Annotated[TickMoves | None, OMIT_DEFAULT] = None
     """Set if the job has `move_ticks`, or if its timeline may still have moved ticks."""
+    sealed: SealedTexts = ()
 
     @property
     def target_type(self) -> str:
         return str(self.target.__struct_config__.tag)
+
+    def whole(self, field: str) -> tuple[object, list[Sealed]]:
+        """Return a field with its sealed texts, for comparisons. `target` alone hides a changed credential."""
+        return getattr(self, field), [one for one in self.sealed if one.keys[0] == field]
 
 
 def has_concurrency_limit(job: Job) -> bool:
@@ -312,6 +334,7 @@ class Team(Record, frozen=True, kw_only=True):
     """The target types its jobs may use. None means the cluster's default (access/grants.py)."""
     namespaces: Annotated[tuple[str, ...] | None, OMIT_DEFAULT] = None
     """The Kubernetes namespaces its jobs may use, where `*` stands for all. None means the cluster's default."""
+    sealed: SealedTexts = ()
 
 
 class Attempt(Record, frozen=True, kw_only=True):
@@ -1267,6 +1290,8 @@ class Notification(Record, frozen=True, kw_only=True):
     missed: Annotated[MissedTicks | None, OMIT_DEFAULT] = None
     include_output: Annotated[bool, OMIT_DEFAULT] = False
     """True if the message may quote the log, and the target's words in `reason` and `detail`."""
+    sealed: SealedTexts = ()
+    """The sealed texts of `url`, `signing_secret` and `to`, with the names of these fields as their keys."""
 
     @property
     def destination(self) -> str:

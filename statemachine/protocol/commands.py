@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from statemachine.model.cluster_version import OMIT_DEFAULT
+from statemachine.model.cluster_version import OMIT_DEFAULT, since
 from statemachine.model.groups import GroupSpec
 from statemachine.model.history_files import HistoryFile
 from statemachine.model.job_spec import OverlapPolicy
@@ -1043,6 +1043,13 @@ class ReencryptSecrets(Command, frozen=True, kw_only=True, tag="reencrypt_secret
     items: Annotated[tuple[ReencryptItem, ...], Meta(max_length=REENCRYPTED_SECRETS_MAX)]
 
 
+@since(8)
+class AddDataKey(Command, frozen=True, kw_only=True, tag="add_data_key"):
+    """Store a key for sealing credentials as a secret of DATA_KEY_TEAM, unless one has its name."""
+
+    secret: Secret
+
+
 class SecretReply(Reply, frozen=True, kw_only=True, tag="secret"):
     """code: ok | version_conflict | unknown_secret | secrets_limit (detail: the limit that was reached)."""
 
@@ -1343,6 +1350,7 @@ AnyCommand = (
     | PauseCluster
     | ResumeCluster
     | ReencryptSecrets
+    | AddDataKey
     | RaiseAlarm
     | SetClock
     | AcceptClock

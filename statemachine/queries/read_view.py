@@ -26,6 +26,7 @@ from statemachine.model.history_files import HistoryFile, HistoryStatus
 from statemachine.model.limits import (
     CALENDAR_NAME_LENGTH_MAX,
     CLOCK_SKEW_MAX_MS,
+    DATA_KEY_TEAM,
     GROUP_VISITS_MAX,
     INT_MAX,
     JOB_ID_LENGTH_MAX,
@@ -768,6 +769,10 @@ class ReadView(TableReader):
 
     def secrets(self, team: str | None = None, after: tuple[str, str] | None = None) -> Iterator[Secret]:
         """Yield the secrets of one team or of all, in order of (team, name), starting after `after`."""
+        return (secret for secret in self.secrets_and_data_keys(team, after) if secret.team != DATA_KEY_TEAM)
+
+    def secrets_and_data_keys(self, team: str | None, after: tuple[str, str] | None) -> Iterator[Secret]:
+        """Yield what `secrets` does, and the data keys: everything that the encryption key protects."""
         prefix = b"" if team is None else team_prefix(team[:TEAM_LENGTH_MAX])
         start = b""
         if after is not None:

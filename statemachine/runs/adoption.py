@@ -165,7 +165,7 @@ def _time_limits(ctx: ApplyContext, run: Run, before: Job, job: Job) -> dict[str
 
 def _refusal_fields(ctx: ApplyContext, run: Run, before: Job, job: Job) -> dict[str, Any]:
     """Return what an edit changes in the wait of a refused run. Only a new target or `run_on` ends its backoff."""
-    is_moved = (before.target, before.run_on) != (job.target, job.run_on)
+    is_moved = (before.whole("target"), before.run_on) != (job.whole("target"), job.run_on)
     wait = run.destination_wait
     if wait is None:
         has_suspended_backoff = run.state is RunState.QUEUED and run.retry_at_ms is not None

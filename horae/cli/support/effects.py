@@ -26,7 +26,7 @@ def format_effects(response: Json) -> str:
 
 def show_warnings(job: Json, name: object, response: Json) -> None:
     """Print the warnings about a job's definition, and those of the server, which alone knows the calendars."""
-    own = job_warnings(job.get("args"), job.get("schedule"), job)
+    own = job_warnings(job.get("args"), job.get("schedule"))
     for warning in dict.fromkeys([*own, *response.get("warnings", ())]):
         click.echo(sanitize(f"warning: {name}: {warning}"), err=True)
 

@@ -54,4 +54,5 @@ class BaseService:
         self._deps = deps
         self._reads = deps.reads
         self._proposer = deps.proposer
+        self._sealer = deps.proposer.sealer
         self._clock = deps.clock

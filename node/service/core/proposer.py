@@ -29,6 +29,8 @@ from node.interface.errors import (
     UpgradeRequired,
 )
 from node.interface.shared_limit import TENANT, SharedLimit
+from node.policy.sealing import SEALING_VERSION
+from node.service.core.sealer import COMMANDS_WITH_CREDENTIALS, Found, Sealer, find_credentials
 from node.session.clock_skew import TRUSTED_MS
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base import errors as log_errors
@@ -71,8 +73,17 @@ class Proposer:
     """A proposer of commands on behalf of the current caller."""
 
     def __init__(
-        self, *, log: Log, reader: StateReader, clock: Clock, probe: QuorumProbe, time_known_for_s: Callable[[], float]
+        self,
+        *,
+        log: Log,
+        reader: StateReader,
+        clock: Clock,
+        probe: QuorumProbe,
+        sealer: Sealer,
+        time_known_for_s: Callable[[], float],
     ) -> None:
+        self.sealer = sealer
+        self._may_wait_for_sealing = True
         self._reader = reader
         self._log = log
         self._clock = clock
@@ -85,6 +96,8 @@ class Proposer:
 
         With `may_wait`, a command that needs a newer cluster version waits a few seconds for it.
         """
+        if type(command) in COMMANDS_WITH_CREDENTIALS and (found := await find_credentials(command)):
+            command = await self._sealed(command, found)
         try:
             if self._time_known_for_s() < WRITE_TIMEOUT_S:  # The command may have been stamped before it was known.
                 await self._confirm_time(command.creates if isinstance(command, commands.CreateJobs) else [command])
@@ -102,6 +115,23 @@ class Proposer:
         if isinstance(command, _Audited):
             add_to_trail(command, reply)
         return reply
+
+    async def _sealed(self, command: Command, found: Found) -> Command:
+        """Return a command with its credentials sealed, unless the cluster's version is too old for that."""
+        if (name := self.sealer.key_name) is None or not await self._can_seal():
+            return command
+        if (addition := self.sealer.missing_key(name, self._clock.wall_ms())) is not None:
+            expect_ok(await self.propose(addition))
+        return await self.sealer.seal(command, found, name)
+
+    async def _can_seal(self) -> bool:
+        """A new cluster gets the version within moments. One that has not after one wait is in an upgrade."""
+        if await self.sealer.is_available():
+            return True
+        if self._may_wait_for_sealing:
+            await self._wait_for_version(SEALING_VERSION)
+            self._may_wait_for_sealing = False
+        return await self.sealer.is_available()
 
     async def _confirm_time(self, stamped: Sequence[Command]) -> None:
         """Wait for the cluster's time. Raise Unavailable if it shows that a timestamp came from a wrong guess."""

@@ -30,7 +30,7 @@ async def test_team_urls_are_masked_and_survive_a_round_trip(api: TestClient, ba
     team = await (await api.put("/v1/teams/t", json={"notify": {"to": URLS}})).json()
     assert "hunter" not in str(team)
     assert (await api.put("/v1/teams/t", json={"notify": team["notify"], "weight": 2})).status == 200
-    assert (await backend.service.teams.get("t"))[0].team.notify.to == tuple(URLS)  # type: ignore[union-attr]
+    assert backend.team("t").notify.to == tuple(URLS)
 
 
 @pytest.mark.slow

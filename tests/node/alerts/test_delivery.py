@@ -159,7 +159,8 @@ async def test_apply_keeps_and_changes_urls(setup: Setup, tmp_path: Path) -> Non
         (tmp_path / "a.json").write_text(json.dumps(job))
         result = await setup.horae("job", "apply", "-f", str(tmp_path / "a.json"))
         assert result.exit_code == 0 and "Token" not in result.output, result.output
-        notify = (await setup.live.service.jobs.list()).items[0].job.notify
+        jobs = setup.live.service.jobs
+        notify = jobs.with_credentials((await jobs.list()).items[0].job).notify
         return () if notify is None else notify.to
 
     await apply(SLACK, "mailtos://u:TokenOne@example.com")

@@ -11,6 +11,7 @@ from node.base.worker_protocol import JoinRejected
 from node.service.secrets import SecretRequest
 from node.worker.clock import MemberClock
 from node.worker.output import FINISHED_BYTES_MAX, AttemptOutput, OutputQueue
+from statemachine.model.job_spec import Notify
 from statemachine.model.records import RunState
 from tests.support.node.fixtures import ShiftedClock
 from tests.support.node.remote_workers import Member, eventually, open_member
@@ -41,6 +42,14 @@ async def test_a_missing_secret_fails_only_its_own_run(member: Member) -> None:
     failed = await member.live.wait_for_run(await member.api.jobs.run_now(broken), RunState.DEAD)
     assert "horae secret set gone" in (failed.attempts[0].detail or "")
     await member.live.wait_for_run(await member.start_run(), RunState.SUCCEEDED)
+
+
+async def test_a_worker_gets_the_credentials_of_the_target_but_not_those_of_notifications(member: Member) -> None:
+    await member.start_worker()
+    await member.start_run(url="http://example.com/?token=of-target", notify=Notify(url="http://127.0.0.1:9/of-notify"))
+    assert member.target.assignments[0].target["url"] == "http://example.com/?token=of-target"
+    assert b"of-notify" not in b"".join(member.channels[0].received)
+    assert b"of-target" not in b"".join(member.live.log.commands)
 
 
 async def test_cancelling_a_run_stops_its_attempt(member: Member) -> None:

@@ -29,6 +29,7 @@ from node.base.keyring import Keyring, KeyStore
 from node.composition import NodeDependencies, compose
 from node.interface.access import Caller
 from node.interface.joining import InviteRequest, NodeFiles
+from node.policy.sealing import DataKeys
 from node.runlogs.live_log import LiveLog
 from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
@@ -40,7 +41,7 @@ from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import LogStatus
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.limits import PRUNE_AFTER_MS
-from statemachine.model.records import AttemptOutcome, Job, Run, RunState
+from statemachine.model.records import AttemptOutcome, Job, Run, RunState, Team
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.reader import StateReader
@@ -236,9 +237,14 @@ class Backend:
         self.audit(put_job(job_id, now_ms=self.clock.now_ms, first_due_ms=None, **fields), caller_id)
 
     def jobs(self) -> list[Job]:
-        """Return the stored jobs, without deleted ones."""
+        """Return the stored jobs, without deleted ones, and with their credentials opened."""
         with self.reader.read_view() as view:
-            return view.jobs(limit=None)
+            return list(map(DataKeys(view, SecretCipher(self.keys)).opened, view.jobs(limit=None)))
+
+    def team(self, name: str) -> Team:
+        """Return a team's stored settings, with their credentials opened."""
+        with self.reader.read_view() as view:
+            return DataKeys(view, SecretCipher(self.keys)).opened(view.team(name))
 
     def run(self, run_id: str) -> Run:
         with self.reader.read_view() as view:

@@ -110,6 +110,7 @@ COMMANDS: list[c.Command] = [
     c.CreateToken(now_ms=1, token=Token(token_id="T", name="ci", role="viewer", digest=b"d" * 32)),
     c.RevokeToken(now_ms=1, token_id="T", team="t"),
     c.UseJoinToken(now_ms=1, token_id="T", node="n2", raft="10.0.0.2:7101", machine="m"),
+    c.AddDataKey(now_ms=1, secret=Secret(team="!", name="k", sealed=b"sealed")),
     c.ReencryptSecrets(
         now_ms=1,
         items=(c.ReencryptItem(secret=Secret(team="t", name="k", sealed=b"n", key="f"), expected_digest=b"d"),),

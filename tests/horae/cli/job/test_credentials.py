@@ -22,7 +22,7 @@ CRONTAB = "PGPASSWORD=hunter2\n0 2 * * * pg_dump app\n0 3 * * * mysqldump -phunt
 
 
 def test_export_has_placeholders_that_keep_the_stored_values(horae: Horae, server: Server) -> None:
-    assert "horae secret set" in horae("job", "apply", "-f", "-", input=json.dumps(JOB)).stderr
+    assert not horae("job", "apply", "-f", "-", input=json.dumps(JOB)).stderr
     stored = parts_of(server.backend.jobs()[0])
     export = horae("job", "export", "leak")
     assert "default/leak: target.url, notify.url, notify.to[0]" in export.stderr

@@ -101,17 +101,15 @@ async def test_entries_of_a_list_keep_their_own_credentials_when_they_move(api: 
     assert list(parts_of(backend.jobs()[0])["target"]["argv"]) == ["dump", "-v", *argv[3:], *argv[1:3]]
 
 
-async def test_saving_offers_a_secret_and_asterisks_are_ordinary_text(api: TestClient) -> None:
+async def test_saving_gives_no_warning_and_asterisks_are_ordinary_text(api: TestClient) -> None:
     created = await api.post("/v1/jobs", json=JOB | {"target": BEARER | {"body": "******** report ********"}})
-    [warning] = (await created.json())["warnings"]
-    assert warning.startswith("target.headers.Authorization ") and "${secret:authorization}" in warning
+    assert created.status == 201 and "warnings" not in await created.json()
 
 
 async def test_team_webhook_is_masked_and_kept(api: TestClient, backend: Backend) -> None:
     team = await (await api.put("/v1/teams/red", json={"notify": NOTIFY})).json()
     assert "hunter2" not in str(team) + await (await api.get("/v1/teams")).text()
     assert (await api.put("/v1/teams/red", json={"notify": team["notify"], "weight": 2})).status == 200
-    with backend.reader.read_view() as view:
-        assert view.team("red").notify.destinations == (NOTIFY["url"], *NOTIFY["to"])
+    assert backend.team("red").notify.destinations == (NOTIFY["url"], *NOTIFY["to"])
     copied = await api.put("/v1/teams/blue", json={"notify": team["notify"]})
     assert await refused_paths(copied) == ["notify.url", "notify.to[0]"]

@@ -1,0 +1,106 @@
+"""Seal the credentials in the API's commands, before they reach the Raft log (node/policy/sealing.py)."""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from node.base.encryption import DataKey, DecryptionError, MissingKey, SecretCipher
+from node.base.keyring import KeyStore
+from node.interface.errors import Unavailable
+from node.interface.placeholders import Credential
+from node.policy.sealing import SEALING_VERSION, DataKeys, data_key_name, new_data_key, plain_credentials, sealed_record
+from node.service.core.paging import in_turns
+from node.service.core.reads import Reads
+from node.session.key_check import uses_removed_key
+from statemachine.model.limits import DATA_KEY_TEAM
+from statemachine.model.records import Job, Team
+from statemachine.protocol.commands import AddDataKey, Command, CreateJobs, PutJob, PutTeam, RegisterRelease
+
+COMMANDS_WITH_CREDENTIALS = frozenset({PutJob, PutTeam, CreateJobs, RegisterRelease})
+_BATCH_FIELDS: Mapping[type, str] = {CreateJobs: "creates", RegisterRelease: "changes"}
+NO_DATA_KEY = (
+    "Nothing was changed: this node cannot encrypt credentials, because its cluster secret file is not the current "
+    "one. Use another node, or copy that file to it."
+)
+
+type Found = Mapping[int, Sequence[Credential]]
+"""The plain credentials of a command, by the number of the part that has them."""
+
+
+async def find_credentials(command: Command) -> Found:
+    """Return the credentials that one of COMMANDS_WITH_CREDENTIALS has in plain text."""
+    found = {}
+    async for number, part in in_turns(enumerate(_parts(command))):
+        record = part.job if type(part) is PutJob else part.team if type(part) is PutTeam else None
+        if record is not None and (credentials := plain_credentials(record)):
+            found[number] = credentials
+    return found
+
+
+def _parts(command: Command) -> Sequence[Command]:
+    field = _BATCH_FIELDS.get(type(command))
+    return (command,) if field is None else getattr(command, field)
+
+
+class Sealer:
+    """This node's access to the data keys."""
+
+    def __init__(self, reads: Reads, keys: KeyStore, random_bytes: Callable[[int], bytes]) -> None:
+        self._reads = reads
+        self._keys = keys
+        self._cipher = SecretCipher(keys)
+        self._random_bytes = random_bytes
+
+    async def is_available(self) -> bool:
+        """Return whether the cluster seals credentials. Only a current replica may say no. Raise Unavailable."""
+        with self._reads.open_at(0) as (view, _):
+            if view.cluster_version() >= SEALING_VERSION:
+                return True
+        with await self._reads.open() as (view, _):
+            return view.cluster_version() >= SEALING_VERSION
+
+    @property
+    def key_name(self) -> str | None:
+        """The name of the data key for new credentials, or None if this node has no cluster secret."""
+        keyring = self._keys.keyring
+        return None if keyring is None else data_key_name(keyring)
+
+    def missing_key(self, name: str, now_ms: int) -> AddDataKey | None:
+        """Return the command that adds a data key, unless it exists. Raise Unavailable."""
+        with self._reads.open_at(0) as (view, _):
+            if uses_removed_key(view, self._keys):
+                raise Unavailable(NO_DATA_KEY)
+            exists = view.secret(DATA_KEY_TEAM, name) is not None
+        return None if exists else new_data_key(name, self._cipher, self._random_bytes, now_ms)
+
+    async def seal(self, command: Command, found: Found, key_name: str) -> Command:
+        """Return the command with these credentials sealed. Raise Unavailable."""
+        key, parts = self._key(key_name), list(_parts(command))
+        async for number, credentials in in_turns(found.items()):
+            parts[number] = self._sealed_put(parts[number], credentials, key)
+        field = _BATCH_FIELDS.get(type(command))
+        return parts[0] if field is None else replace(command, **{field: tuple(parts)})
+
+    def _key(self, name: str) -> DataKey:
+        with self._reads.open_at(0) as (view, _):
+            try:
+                return DataKeys(view, self._cipher).get(name)
+            except MissingKey, DecryptionError:
+                raise Unavailable(NO_DATA_KEY) from None
+
+    def _sealed_put(self, put: Any, credentials: Sequence[Credential], key: DataKey) -> Command:
+        field = "job" if type(put) is PutJob else "team"
+        record = getattr(put, field)
+        with self._reads.open_at(0) as (view, _):
+            before: Job | Team | None = view.job(record.job_id) if field == "job" else view.team(record.team)
+            kept = {} if before is None else DataKeys(view, self._cipher).ciphertexts(before)
+        sealed: Command = replace(put, **{field: sealed_record(record, credentials, key, kept)})
+        return sealed
+
+    def opened[Record: Job | Team](self, record: Record) -> Record:
+        """Return a stored record with the credentials that this node can decrypt."""
+        if not record.sealed:
+            return record
+        with self._reads.open_at(0) as (view, _):
+            return DataKeys(view, self._cipher).opened(record)

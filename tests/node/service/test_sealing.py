@@ -1,0 +1,188 @@
+"""Literal credentials are sealed when they are saved, and reach only their receivers."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from executor.http.signing import signature_headers
+from horae.cli.cluster.rotation import promote, remove, stage
+from node.base.keyring import Keyring, KeyStore
+from node.interface.errors import Conflict, Invalid, Unavailable
+from node.service.secrets import SecretRequest
+from node.service.teams import TeamRequest
+from statemachine.model.job_spec import JobRequest, Notify
+from statemachine.model.limits import SECRETS_TEAM_MAX
+from statemachine.model.records import Job, Run, RunState
+from statemachine.model.targets import HttpTarget
+from statemachine.protocol.codec import encode_command
+from tests.support.node.fixtures import CONFIG, LiveNode, open_node
+from tests.support.node.remote_workers import eventually
+from tests.support.statemachine.driver import open_session
+
+OLD = Keyring.generate(os.urandom)
+PROMOTED = promote(stage(OLD, ["encryption_key"]))
+NEW = remove(PROMOTED, 0)
+SIGNING_KEY = "hunter2 signs the requests"
+
+
+class Receiver:
+    """A server that echoes the header `Authorization`, and fails under /fail."""
+
+    def __init__(self) -> None:
+        self.seen: list[tuple[web.Request, bytes]] = []
+        self.url = ""
+
+    async def handle(self, request: web.Request) -> web.Response:
+        self.seen.append((request, await request.read()))
+        return web.Response(status=500 if request.path == "/fail" else 200, text=request.headers.get("Authorization"))
+
+    def job(self, token: str = "hunter2", path: str = "run", **fields: Any) -> JobRequest:
+        target = HttpTarget(url=self.url + path, headers={"Authorization": token}, signing_secret=SIGNING_KEY)
+        return JobRequest(**{"name": "a", "schedule": "@every 9h", "target": target, "max_retries": 0} | fields)
+
+
+@pytest.fixture
+async def receiver() -> AsyncIterator[Receiver]:
+    created, app = Receiver(), web.Application()
+    app.router.add_route("*", "/{path:.*}", created.handle)
+    async with TestServer(app) as server:
+        created.url = str(server.make_url("/"))
+        yield created
+
+
+@pytest.fixture
+def keys() -> KeyStore:
+    return KeyStore(OLD)
+
+
+@pytest.fixture
+async def node(tmp_path: Path, keys: KeyStore) -> AsyncIterator[LiveNode]:
+    async with open_node(tmp_path, replace(CONFIG, keys=keys)) as created:
+        task = asyncio.create_task(created.node.runtime.run())
+        yield created
+        created.node.runtime.stop()
+        await task
+
+
+async def run(node: LiveNode, job_id: str) -> Run:
+    return await node.wait_for_run(await node.service.jobs.run_now(job_id), RunState.SUCCEEDED, RunState.DEAD)
+
+
+async def stored(node: LiveNode, job_id: str) -> Job:
+    return (await node.service.jobs.get(job_id))[0].job
+
+
+def assert_no_leak(node: LiveNode) -> None:
+    assert b"hunter" not in b"".join(node.log.commands) + Path(node.log.environment.path(), "data.mdb").read_bytes()
+
+
+def lose_keys(keys: KeyStore) -> None:
+    keys.decryption_keys.clear()
+    keys.use(Keyring.generate(os.urandom))
+
+
+@pytest.mark.parametrize("owner", ["job", "team"])
+async def test_target_and_webhook_get_the_values(node: LiveNode, receiver: Receiver, owner: str) -> None:
+    notify = Notify(url=f"{receiver.url}hook/hunter3", signing_secret="hunter4 signs the alerts", on=("dead",))
+    await node.service.teams.put("default", TeamRequest(notify=notify if owner == "team" else None))
+    created = await node.service.jobs.create(receiver.job(path="fail", notify=notify if owner == "job" else None))
+    await run(node, created.job_id)
+    await eventually(lambda: receiver.seen[1:])
+    assert [result.error for result in await node.service.notifications.test_job(created.job_id)] == [None]
+    assert [call.path for call, _ in receiver.seen] == ["/fail", "/hook/hunter3", "/hook/hunter3"]
+    assert receiver.seen[0][0].headers["Authorization"] == "hunter2"
+    for (call, body), key in zip(receiver.seen, [SIGNING_KEY, *[notify.signing_secret] * 2], strict=True):
+        number, timestamp_s = call.headers["webhook-id"], int(call.headers["webhook-timestamp"])
+        signed = signature_headers(key.encode(), message_id=number, timestamp_s=timestamp_s, body=body)
+        assert call.headers["webhook-signature"] == signed["webhook-signature"]
+    assert_no_leak(node)
+
+
+async def test_a_batch_is_sealed_and_takes_none_of_the_secrets(node: LiveNode, receiver: Receiver) -> None:
+    jobs = node.service.jobs
+    requests = [receiver.job(f"hunter{number}", name=f"j{number}") for number in range(SECRETS_TEAM_MAX + 1)]
+    results = await jobs.create_many([*map(jobs.prepare, requests)])
+    await run(node, results[-1].job_id)
+    assert receiver.seen[0][0].headers["Authorization"] == f"hunter{SECRETS_TEAM_MAX}"
+    assert (await node.service.secrets.list()).items == []
+    assert_no_leak(node)
+
+
+async def test_a_rotation_rewrites_no_job_and_later_credentials_get_another_data_key(
+    node: LiveNode, receiver: Receiver, keys: KeyStore
+) -> None:
+    job_id = (await node.service.jobs.create(receiver.job())).job_id
+    before = await stored(node, job_id)
+    keys.use(PROMOTED)
+    await node.node.runtime._reencryption.step()
+    keys.decryption_keys.clear()
+    keys.use(NEW)
+    assert await stored(node, job_id) == before
+    assert (await run(node, job_id)).state is RunState.SUCCEEDED
+    assert (await node.service.jobs.update(job_id, receiver.job())).view.job == before
+    described = (await node.service.jobs.update(job_id, receiver.job(description="x"))).view.job
+    assert (described.change, described.sealed) == ("describe", before.sealed)
+    header, signing_key = (await node.service.jobs.update(job_id, receiver.job("hunter3"))).view.job.sealed
+    assert header.data_key != signing_key.data_key
+    await run(node, job_id)
+    assert [call.headers["Authorization"] for call, _ in receiver.seen] == ["hunter2", "hunter3"]
+
+
+async def test_a_corrected_credential_ends_the_backoff(node: LiveNode, receiver: Receiver) -> None:
+    settings = {"path": "fail", "max_retries": 1, "backoff_base_s": 3600}
+    job_id = (await node.service.jobs.create(receiver.job(**settings))).job_id
+    waiting = await node.wait_for_run(await node.service.jobs.run_now(job_id), RunState.RETRYING)
+    await node.service.jobs.update(job_id, receiver.job("hunter3", **settings))
+    await node.wait_for_run(waiting, RunState.DEAD)
+    assert [call.headers["Authorization"] for call, _ in receiver.seen] == ["hunter2", "hunter3"]
+
+
+async def test_a_reference_inside_a_credential_is_expanded_and_in_use(node: LiveNode, receiver: Receiver) -> None:
+    await node.service.secrets.put("key", SecretRequest(value="hunter3"))
+    await run(node, (await node.service.jobs.create(receiver.job("hunter2 ${secret:key}"))).job_id)
+    assert receiver.seen[0][0].headers["Authorization"] == "hunter2 hunter3"
+    with pytest.raises(Conflict, match="job a"):
+        await node.service.secrets.delete("key")
+
+
+async def test_without_its_key_a_credential_is_never_sent_as_its_placeholder(
+    node: LiveNode, receiver: Receiver, keys: KeyStore
+) -> None:
+    notify = Notify(url=f"{receiver.url}hook/hunter3")
+    job_id = (await node.service.jobs.create(receiver.job(notify=notify))).job_id
+    lose_keys(keys)
+    assert "target.headers.Authorization" in (await run(node, job_id)).attempts[0].detail
+    [failure] = await node.wait_until(lambda: failures(node, job_id) or None)
+    assert "notify.url" in failure.error
+    with pytest.raises(Conflict, match=r"notify\.url"):
+        await node.service.notifications.test_job(job_id)
+    with pytest.raises(Invalid) as refused:
+        await node.service.jobs.update(job_id, receiver.job("********"))
+    assert ([error.path for error in refused.value.errors], receiver.seen) == (["target.headers.Authorization"], [])
+    await node.service.jobs.update(job_id, receiver.job())
+    assert (await run(node, job_id)).state is RunState.SUCCEEDED
+
+
+def failures(node: LiveNode, job_id: str) -> list[Any]:
+    with node.read_view() as view:
+        return view.notification_failures(job_id)
+
+
+async def test_a_ciphertext_is_of_no_use_to_another_team(node: LiveNode, receiver: Receiver) -> None:
+    job = await stored(node, (await node.service.jobs.create(receiver.job())).job_id)
+    assert node.service.jobs.with_credentials(msgspec.structs.replace(job, team="red")).sealed == job.sealed
+
+
+async def test_a_node_that_missed_a_rotation_seals_nothing(node: LiveNode, receiver: Receiver) -> None:
+    peer = open_session("peer", 1, now_ms=node.clock.wall_ms(), slots=0, ahead=0)
+    node.log.apply([encode_command(msgspec.structs.replace(peer, keys=NEW.report()))])
+    with pytest.raises(Unavailable):
+        await node.service.jobs.create(receiver.job())
