@@ -10,7 +10,7 @@ from httpapi.framework.event_stream import STREAMS, EventStreams
 from httpapi.framework.forwarding import PEERS, Peers
 from httpapi.framework.proxy import PROXY, ReverseProxy
 from httpapi.framework.routing import SCHEDULER
-from httpapi.framework.time_slices import SLICES, TimeSlices
+from httpapi.framework.time_slices import TimeSlices
 from httpapi.middleware.authorization import Access, authorized, until_revoked
 from httpapi.middleware.cluster_id import add_cluster_id, same_cluster
 from httpapi.middleware.connections import CONNECTIONS, Connections
@@ -133,10 +133,9 @@ def build_app(
         scheduler.diagnosis.conditions.add(lambda: sign_on.findings(node))
         scheduler.diagnosis.conditions.settings["--sso-config"] = sign_on.digest()
     app[login.LIMITS] = login.LoginLimits()
-    app[SLICES] = slices
     app[CONNECTIONS] = Connections()
     app[PEERS] = Peers(node, peer_tls)
-    app[STREAMS] = EventStreams(slices)
+    app[STREAMS] = EventStreams()
     app[jobs.BATCHES] = SharedLimit("concurrent batches", jobs.BATCHES_MAX)
     app[logs.LOCAL_READS] = SharedLimit("log reads", logs.LOG_READS_MAX)
     app[logs.REMOTE_READS] = SharedLimit("log reads", logs.LOG_READS_MAX)

@@ -20,7 +20,7 @@ from httpapi.formats import render
 from httpapi.formats.problem import Interrupted, TooSlow, Unexpected, problem, unreadable_body
 from httpapi.framework.job_requests import job_request
 from httpapi.framework.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S, check_idempotency_key, decode_json
-from httpapi.framework.time_slices import SLICE_S, TimeSlices
+from httpapi.framework.time_slices import SLICE_S
 from node.interface.audit_trail import trail
 from node.interface.errors import HoraeError, Invalid, Overloaded, TooLarge, damage_error
 from node.interface.jobs import JobCreated, JobName, JobPut, NewJob
@@ -116,17 +116,16 @@ class Batch:
     With `replaces`, a line replaces the job of its name if there is one.
     """
 
-    def __init__(self, scheduler: Scheduler, slices: TimeSlices, *, key: str | None, replaces: bool = False) -> None:
+    def __init__(self, scheduler: Scheduler, *, key: str | None, replaces: bool = False) -> None:
         self._replaces = replaces
         self._line_by_name: dict[JobName, int] = {}
-        self._slices = slices
         self._scheduler = scheduler
         self._key = key
         self._capacity = asyncio.Semaphore(GROUPS_IN_FLIGHT_MAX)
         self._group = _Group(is_open=False)
         self._writing = 0
         self._lines_read = 0
-        self._results: asyncio.Queue[Awaitable[list[Json]] | None] = asyncio.Queue()
+        self._results: asyncio.Queue[tuple[_Group, Awaitable[list[Json]]] | None] = asyncio.Queue()
         self._tasks: set[asyncio.Task[Any]] = set()
 
     async def results(self, lines: AsyncIterator[bytes]) -> AsyncGenerator[list[Json]]:
@@ -138,8 +137,10 @@ class Batch:
         reading = self._start(self._read(lines))
         try:
             while (pending := await self._results.get()) is not None:
-                yield await pending
+                yield await _written(*pending)
             await reading
+        except HoraeError as error:
+            yield [_result(self._lines_read + 1, error)]  # the first line that was not processed
         finally:
             remaining = list(self._tasks)
             for task in remaining:
@@ -154,10 +155,7 @@ class Batch:
 
     async def _read(self, lines: AsyncIterator[bytes]) -> None:
         try:
-            await self._slices.run(self._read_lines(lines))
-        except HoraeError as error:
-            await self._open_group()
-            self._group.lines[self._lines_read + 1] = error  # the first line that was not processed
+            await self._read_lines(lines)
         finally:
             self._group.is_due.set()
             self._results.put_nowait(None)
@@ -193,7 +191,7 @@ class Batch:
         self._group = _Group()
         if not self._writing:
             self._group.is_due.set()
-        self._results.put_nowait(self._start(self._write(self._group)))
+        self._results.put_nowait((self._group, self._start(self._write(self._group))))
 
     def _prepare(self, number: int, line: bytes) -> Line:
         try:
@@ -216,9 +214,7 @@ class Batch:
         group.is_open = False
         self._writing += 1
         try:
-            return await self._slices.run(self._create(group.lines))
-        except Interrupted as error:
-            return [_result(number, error) for number in group.lines]
+            return await self._create(group.lines)
         finally:
             self._writing -= 1
             self._capacity.release()
@@ -238,6 +234,8 @@ class Batch:
                 await asyncio.sleep(OVERLOADED_WAIT_S)
             try:
                 outcomes.update(zip(waiting, await write([*waiting.values()]), strict=True))
+            except Interrupted:  # in a task of this group
+                raise
             except Exception as error:
                 outcomes |= dict.fromkeys(waiting, _unexpected(min(waiting), error))
             waiting = {number: job for number, job in waiting.items() if isinstance(outcomes[number], Overloaded)}
@@ -251,6 +249,13 @@ class Batch:
         refusals = [(Subject(job=put.job), outcome) for put, outcome in pairs if isinstance(outcome, CONFLICTS)]
         await self._scheduler.audit.record_refusals("update_job", refusals, recorded=recorded)
         return outcomes
+
+
+async def _written(group: _Group, writing: Awaitable[list[Json]]) -> list[Json]:
+    try:
+        return await writing
+    except Interrupted as error:
+        return [_result(number, error) for number in group.lines]
 
 
 def _unexpected(number: int, error: Exception) -> HoraeError:

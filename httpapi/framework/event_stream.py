@@ -13,7 +13,6 @@ from aiohttp import web
 from httpapi.formats.problem import problem
 from httpapi.formats.sse import HEARTBEAT, Event, encoded
 from httpapi.framework.respond import write_chunk
-from httpapi.framework.time_slices import TimeSlices
 from node.interface.errors import HoraeError
 from node.interface.shared_limit import SharedLimit
 
@@ -29,8 +28,7 @@ HEADERS = {"Content-Type": "text/event-stream; charset=utf-8", "Cache-Control": 
 class EventStreams:
     """The open streams of a node."""
 
-    def __init__(self, slices: TimeSlices) -> None:
-        self._slices = slices
+    def __init__(self) -> None:
         self._limit = SharedLimit("open streams", STREAMS_MAX)
         self._open: set[asyncio.Task[object]] = set()
 
@@ -44,7 +42,7 @@ class EventStreams:
         self._open.add(task)
         try:
             with self._limit.hold():
-                return await _serve(request, _EventSource(events, self._slices))
+                return await _serve(request, _EventSource(events))
         finally:
             self._open.discard(task)
 
@@ -77,9 +75,8 @@ async def _serve(request: web.Request, source: _EventSource) -> web.StreamRespon
 class _EventSource:
     """An event iterator that can be awaited with a timeout without being cancelled."""
 
-    def __init__(self, events: AsyncIterator[Event], slices: TimeSlices) -> None:
+    def __init__(self, events: AsyncIterator[Event]) -> None:
         self._events = events
-        self._slices = slices
         self._next: asyncio.Task[Event | None] | None = None
         self.ended = False
 
@@ -96,7 +93,7 @@ class _EventSource:
         return b"" if event is None else encoded(event)
 
     async def _take(self) -> Event | None:
-        return await self._slices.run(anext(self._events, None))
+        return await anext(self._events, None)
 
     async def close(self) -> None:
         if self._next is not None:

@@ -3,17 +3,17 @@
 asyncio runs every ready task before it polls again, so 500 requests of 20 ms each would stall lease renewal for ten
 seconds. Handlers therefore run in time slices. Each step of a handler (the code between two suspensions) is timed and
 charged to its tenant. Once a slice is spent, further steps wait, and the tenant that has used the least goes first.
+
+A task that a step creates, as with `gather` or a `TaskGroup`, runs in the slices of the same tenant until it ends.
 """
 
 import asyncio
 import types
 from collections import deque
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Awaitable, Callable, Coroutine, Generator
 from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import Any
-
-from aiohttp import web
 
 from executor.base import watchdog
 from httpapi.formats.problem import Interrupted
@@ -37,10 +37,14 @@ class _Account:
 
 
 class TimeSlices:
-    """A fair queue for the CPU time of one event loop. `clock` times the steps in seconds (default: the loop's)."""
+    """A fair queue for the CPU time of one event loop. `clock` times the steps in seconds (default: the loop's).
 
-    def __init__(self, clock: Callable[[], float] | None = None) -> None:
+    Without `covers_tasks`, the tasks that a step creates are the node's own, and never wait for a tenant's turn.
+    """
+
+    def __init__(self, clock: Callable[[], float] | None = None, *, covers_tasks: bool = True) -> None:
         self._clock = clock
+        self._task_factory = self._create_task if covers_tasks else None
         self._accounts: dict[Tenant, _Account] = {}
         self._spent_s = 0.0
         self._is_contended = False
@@ -48,11 +52,12 @@ class TimeSlices:
 
     @types.coroutine
     def run[T](self, work: Awaitable[T]) -> Generator[Any, None, T]:
-        """Await `work`, charging its CPU time to the current tenant. Tasks that `work` creates are not covered.
+        """Await `work`, charging its CPU time and that of its tasks to the current tenant.
 
-        Raises Interrupted if a step stalls.
+        Raises Interrupted if a step stalls. So does a task whose step stalls.
         """
-        tenant, steps, clock = TENANT.get(), work.__await__(), self._clock or asyncio.get_running_loop().time
+        loop = asyncio.get_running_loop()
+        tenant, steps, clock = TENANT.get(), work.__await__(), self._clock or loop.time
         error: BaseException | None = None
         while True:
             if error is None and self._must_wait(tenant):
@@ -61,6 +66,8 @@ class TimeSlices:
                 except asyncio.CancelledError as cancelled:
                     error = cancelled
             started_s = clock()
+            # A context variable would also reach the callbacks that a step schedules, many of which serve all tenants.
+            loop.set_task_factory(self._task_factory)
             try:
                 awaited = watchdog.call(tenant.name, None, steps.send if error is None else steps.throw, error)
             except StopIteration as stop:
@@ -70,11 +77,26 @@ class TimeSlices:
                 raise Interrupted from None
             finally:
                 error = None
+                loop.set_task_factory(None)
                 self._charge(tenant, clock() - started_s)
             try:
                 yield awaited
             except (Exception, asyncio.CancelledError) as thrown:
                 error = thrown
+
+    def _create_task[T](
+        self, loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T], /, **options: Any
+    ) -> asyncio.Task[T]:
+        async def in_slices() -> T:
+            try:
+                return await self.run(work)
+            except Interrupted:  # The watchdog has logged it. An exception that nobody retrieves would stop the node.
+                task.add_done_callback(asyncio.Task.exception)
+                raise
+
+        task = asyncio.Task(in_slices(), loop=loop, **options)
+        task.add_done_callback(lambda _: work.close())  # The task may be cancelled before it has started the work.
+        return task
 
     def _account(self, tenant: Tenant) -> _Account:
         return self._accounts.get(tenant) or self._accounts.setdefault(tenant, _Account())
@@ -131,6 +153,3 @@ class TimeSlices:
             account.used_s -= least_s
         for woken in islice(chain.from_iterable(account.waiters for account in ready), WAKEUPS_MAX):
             woken.set()
-
-
-SLICES = web.AppKey("slices", TimeSlices)

@@ -75,7 +75,8 @@ def bounded(slices: TimeSlices) -> Middleware:
     uploads = SharedLimit("large request bodies", BODY_MEMORY_BYTES)
     downloads = SharedLimit("large unread responses", BODY_MEMORY_BYTES)
     # Workers renew leases, so they do not queue behind clients, and their slices do not shrink on a busy machine.
-    worker_slices = TimeSlices(cpu_time_s)
+    # The tasks that a worker's message starts also carry the renewals of other workers.
+    worker_slices = TimeSlices(cpu_time_s, covers_tasks=False)
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:

@@ -56,7 +56,6 @@ from httpapi.framework.respond import (
     write_chunk,
 )
 from httpapi.framework.routing import Routes
-from httpapi.framework.time_slices import SLICES
 from node.base.names import REASON_LENGTH_MAX
 from node.interface.errors import FieldError, HoraeError, Invalid, Malformed, PreconditionFailed, TooLarge, Unavailable
 from node.interface.jobs import (
@@ -417,7 +416,7 @@ async def _batch(api: Scheduler, request: web.Request, key: str | None, *, repla
         if has_undecoded_body(request):
             response.force_close()  # if the batch ends early, the connection closes; headers cannot say so later
         await response.prepare(request)
-        batch = Batch(api, request.app[SLICES], key=key, replaces=replaces)  # checks each line's team
+        batch = Batch(api, key=key, replaces=replaces)  # checks each line's team
         results = batch.results(read_lines(request))
         with contextlib.suppress(ConnectionError):
             async with contextlib.aclosing(results):

@@ -240,7 +240,8 @@ async def put(
     """Create or replace a calendar.
 
     With `If-Match: "0"`, the request succeeds only if the calendar does not exist yet. Each job that uses the
-    calendar with `move_ticks` gets a new version.
+    calendar with `move_ticks` gets a new version. If that takes more than 5 s, the response has a warning, and the
+    remaining jobs get theirs afterwards.
     """
     saved = await api.calendars.put(calendar, body, expected_version=version, may_repeat=key is not None)
     warnings = await api.calendars.update_jobs(saved)

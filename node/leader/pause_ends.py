@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import islice, takewhile
 
+from executor.base import watchdog
 from executor.base.fair_queue import FairQueue
 from node.base.clock import Clock
 from node.base.isolation import contain
@@ -51,13 +52,14 @@ class PauseEnds:
         finally:
             self._is_busy = False
 
-    def _in_turns(self) -> Iterator[tuple[int, str]]:
-        """Yield (end, job id) for the pauses that have run out, from each team in turn."""
-        queue: FairQueue[str, tuple[int, str]] = FairQueue()
+    def _in_turns(self) -> Iterator[tuple[int, str, str]]:
+        """Yield (end, job id, team) for the pauses that have run out, from each team in turn."""
+        queue: FairQueue[str, tuple[int, str, str]] = FairQueue()
         after = (0, "")
         while True:
             for until_ms, job_id, team in self._ended_after(after):
-                queue.push(team, after := (until_ms, job_id))
+                queue.push(team, (until_ms, job_id, team))
+                after = until_ms, job_id
             if not queue:
                 return
             yield queue.pop()
@@ -67,9 +69,10 @@ class PauseEnds:
         with self._reader.read_view() as view:
             return list(islice(takewhile(lambda end: end[0] <= now_ms, view.job_index().pause_ends(after)), READ_AHEAD))
 
-    async def _resume(self, until_ms: int, job_id: str) -> bool:
+    async def _resume(self, until_ms: int, job_id: str, team: str) -> bool:
+        await watchdog.wait(team)
         try:
-            command = self._command(until_ms, job_id)
+            command = watchdog.call(team, job_id, self._command, until_ms, job_id)
         except Exception as error:
             contain("schedule", f"job {job_id}", error)
             return False

@@ -243,7 +243,7 @@ class TickCheckLoop(NodePart):
                 job = view.job(job_id)
                 if job is None or job.quarantine is not None or not has_outdated_calendars(view, job):
                     return
-                command = calendar_edit(view, job, self._clock.wall_ms())
+                command = watchdog.call(job.team, job_id, calendar_edit, view, job, self._clock.wall_ms())
             await commit(self._log, command, self._config.propose_timeout_s)
         except (HoraeError, LogError) as error:
             logger.warning("failed to update the calendars of job %s: %s", job_id, error)

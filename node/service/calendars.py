@@ -1,15 +1,18 @@
 """The calendar service. Days are given as text and stored as merged spans of ordinals."""
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import MutableSequence, Sequence
+from functools import partial
 from typing import Unpack
 
+from node.base.isolation import contain
 from node.interface.errors import Conflict, HoraeError, NotFound
 from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.policy.calendar_warnings import calendar_ended, move_warnings
 from node.policy.edits import calendar_edit
 from node.policy.move_edits import has_outdated_calendars
 from node.policy.resources import CalendarRequest, calendar_of
-from node.service.core.base import BaseService
+from node.service.core.base import BaseService, Dependencies
 from node.service.core.idempotency import is_next_version
 from node.service.core.paging import in_turns
 from node.service.core.proposer import expect_ok, in_slices, read_after_commit
@@ -22,10 +25,21 @@ from statemachine.queries.read_view import ReadView
 
 WARNINGS_MAX = 20
 EDIT_TRIES_MAX = 5
+UPDATE_WAIT_S = 5.0
+"""Time for which a request waits for the update of a calendar's jobs. The update then continues without it."""
+STILL_UPDATING = (
+    "The jobs that move ticks are still being updated, and each uses the earlier days until then. "
+    "`horae job explain` shows whether a job has the new days."
+)
 
 
 class Calendars(BaseService):
     """Calendars: named sets of days on which jobs do not run."""
+
+    def __init__(self, deps: Dependencies) -> None:
+        super().__init__(deps)
+        self._updates: dict[str, asyncio.Task[None]] = {}
+        """The running updates of jobs, by calendar."""
 
     async def get(self, name: str, *, consistency: Consistency = "linearizable") -> tuple[Calendar, Read]:
         """Return a calendar, or raise NotFound."""
@@ -65,11 +79,35 @@ class Calendars(BaseService):
 
         A job that is left out, even by a crash, keeps its old days until the leader's check of next ticks finds it.
         """
-        job_ids = await read_after_commit("The calendar was saved", self._moving_jobs(calendar.name))
-        of_jobs = await in_slices(self._update_job, job_ids)
+        if (earlier := self._updates.get(calendar.name)) is not None:
+            earlier.cancel()  # The new update covers its jobs.
+        of_jobs: list[str] = []
+        update = self._updates[calendar.name] = asyncio.create_task(self._update_all(calendar.name, of_jobs))
+        update.add_done_callback(partial(self._forget, calendar.name))
+        await asyncio.wait([update], timeout=UPDATE_WAIT_S)
         ended = calendar_ended(calendar, self._clock.wall_ms())
         warnings = [] if ended is None else [str(ended)]
-        return [*warnings, *filter(None, of_jobs)][:WARNINGS_MAX]
+        if not update.done() or update.cancelled() or update.exception():
+            warnings.append(STILL_UPDATING)
+        return [*warnings, *of_jobs][:WARNINGS_MAX]
+
+    def _forget(self, name: str, update: asyncio.Task[None]) -> None:
+        if self._updates.get(name) is update:
+            del self._updates[name]
+
+    async def _update_all(self, name: str, warnings: MutableSequence[str]) -> None:
+        """Update the jobs of a calendar, and add the first warnings about them to `warnings`."""
+
+        async def update(job_id: str) -> None:
+            if (warning := await self._update_job(job_id)) and len(warnings) < WARNINGS_MAX:
+                warnings.append(warning)
+
+        try:
+            await in_slices(update, await self._moving_jobs(name))
+        except HoraeError as error:
+            warnings.append(f"Some jobs that move ticks may still use the earlier days: {error}")
+        except Exception as error:  # No request may be waiting for it.
+            contain("schedule", f"calendar {name}", error)
 
     async def _moving_jobs(self, name: str) -> Sequence[str]:
         async with self._reads.scan_at(await self._reads.read_index()) as (view, _):

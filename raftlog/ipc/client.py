@@ -182,7 +182,8 @@ class LogClient(asyncio.Protocol):
         future = self._shared_read()
         try:
             async with asyncio.timeout(None) as limit:
-                timer = _Timeout(self, timeout_s, lambda: limit.reschedule(0))
+                # A reader that has its answer may still be waiting for its turn on the CPU.
+                timer = _Timeout(self, timeout_s, lambda: None if future.done() else limit.reschedule(0))
                 try:
                     return await asyncio.shield(future)
                 finally:

@@ -283,6 +283,9 @@ class VirtualLoop(asyncio.AbstractEventLoop):
             task.add_done_callback(process.tasks.pop)
         return task
 
+    def set_task_factory(self, factory: Any) -> None:
+        """Do nothing. Only the time slices set one, and no step takes virtual time."""
+
     def run_in_executor(  # type: ignore[override]
         self, executor: Any, func: Callable[..., Any], *args: Any
     ) -> asyncio.Future[Any]:

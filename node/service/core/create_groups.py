@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 from node.base.tasks import Tasks
 from node.interface.access import CALLER, Caller
@@ -27,6 +28,7 @@ BUSY_CREATES = 3
 Write = Callable[[tuple[PutJob, ...]], Awaitable[Sequence[AnyReply]]]
 """A function that proposes creates for the current caller, and returns either one reply each or none at all."""
 _Creates = dict[asyncio.Future[AnyReply | None], PutJob]
+_Replies = dict[asyncio.Future[AnyReply | None], AnyReply]
 
 
 @dataclass(slots=True)
@@ -67,23 +69,32 @@ class CreateGroups:
             while queue.creates:
                 group = {reply: queue.creates.pop(reply) for reply in list(queue.creates)[:CREATED_JOBS_MAX]}
                 sent_s = clock()
-                await asyncio.wait([self._tasks.spawn(self._write_group(group))], timeout=LINGER_S)
+                await asyncio.wait([self._send(group)], timeout=LINGER_S)
                 await _gather(queue, len(group), min(max((clock() - sent_s) / 2, GATHER_S), GATHER_MAX_S))
         finally:
             del self._queues[caller]
 
-    async def _write_group(self, group: _Creates) -> None:
+    def _send(self, group: _Creates) -> asyncio.Task[_Replies]:
+        writing = self._tasks.spawn(self._write_group(group))
+        writing.add_done_callback(partial(_answer, group))  # Also if the watchdog interrupts the task.
+        return writing
+
+    async def _write_group(self, group: _Creates) -> _Replies:
         group = {reply: create for reply, create in group.items() if not reply.cancelled()}
-        try:
-            results = dict(zip(group, await self._write(tuple(group.values())), strict=False))
-        except Exception as error:
-            for reply in group:
-                if not reply.cancelled():
-                    reply.set_exception(error)
+        return dict(zip(group, await self._write(tuple(group.values())), strict=False))
+
+
+def _answer(group: _Creates, writing: asyncio.Task[_Replies]) -> None:
+    if writing.cancelled():
+        return
+    error = writing.exception()
+    for reply in group:
+        if reply.cancelled():
+            continue
+        if error is None:
+            reply.set_result(writing.result().get(reply))
         else:
-            for reply in group:
-                if not reply.cancelled():
-                    reply.set_result(results.get(reply))
+            reply.set_exception(error)
 
 
 async def _gather(queue: _Queue, answered: int, timeout_s: float) -> None:

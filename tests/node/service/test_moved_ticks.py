@@ -16,6 +16,7 @@ from chaos.fuzz.cluster import MemoryCluster
 from executor.base.interface import Assignment, Outcome, OutputSink
 from executor.noop import NoopExecutor
 from node.base.clock import rfc3339, unix_ms
+from node.service.calendars import STILL_UPDATING
 from tests.support.marks import long_cases
 from tests.support.node.move_oracle import Payroll, Rules, instant_ms
 
@@ -187,6 +188,15 @@ def test_the_leader_updates_a_job_that_missed_a_calendar_change(
     cluster.run(12)
     assert cluster.send("GET", cluster.job)["state"] == "paused"
     assert cluster.send("POST", f"{cluster.job}:resume")["next_run_at"] == rfc3339(ms("09T09:00"))
+
+
+def test_the_update_of_a_calendars_jobs_outlasts_the_request(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster.create(10, "previous")
+    monkeypatch.setattr("node.service.calendars.UPDATE_WAIT_S", 0)
+    monkeypatch.setattr("node.leader.tick_check.has_outdated_calendars", lambda *_: False)
+    assert cluster.exclude(10) == cluster.exclude(9, 10) == [STILL_UPDATING]
+    cluster.run(1)
+    assert cluster.send("GET", cluster.job)["next_run_at"] == rfc3339(ms("08T09:00"))
 
 
 def test_a_calendar_that_has_run_out_is_reported_while_a_job_uses_it(cluster: Cluster) -> None:

@@ -284,6 +284,17 @@ class TestReadIndex:
         process.send(protocol.READ_INDEX, READS_IN_FLIGHT_MAX + 1, 43)
         assert await outcome(reading) == 43
 
+    async def test_a_reader_that_has_its_answer_does_not_time_out(
+        self, client: LogClient, process: FakeRaftProcess
+    ) -> None:
+        reading = client.read_index(timeout_s=0.5)
+        answer = reading.send(None)  # Step by hand, as the time slices do.
+        process.send(*await process.receive(), 42)
+        await asyncio.wait([answer])
+        await asyncio.sleep(0.6)
+        with pytest.raises(StopIteration, match="42"):
+            reading.send(None)
+
     async def test_rejected_request_raises_no_quorum(self, client: LogClient, process: FakeRaftProcess) -> None:
         reading = asyncio.create_task(client.read_index())
         await process.receive()

@@ -17,7 +17,6 @@ import httpapi.framework.respond
 from httpapi.formats import examples
 from httpapi.formats.problem import TooSlow
 from httpapi.framework.batch import LINE_BYTES_MAX, Batch, read_lines
-from httpapi.framework.time_slices import TimeSlices
 from node.interface.errors import HoraeError, Malformed, Overloaded, TooLarge
 from node.interface.jobs import JobCreated
 from tests.support.httpapi.backend import Backend
@@ -111,7 +110,7 @@ async def test_closing_the_result_stream_cancels_pending_lines(backend: Backend)
 
     backend.intercept("jobs.create_many", slow)
     before = asyncio.all_tasks()
-    results = Batch(backend.service, TimeSlices(), key=None).results(lines())
+    results = Batch(backend.service, key=None).results(lines())
     assert (await anext(results))[0]["status"] == 400
     await started.wait()
     await results.aclose()
