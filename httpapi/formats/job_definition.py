@@ -62,7 +62,9 @@ def job_definition(record: Job) -> Json:
 def differences(path: str, old: Any, new: Any) -> Iterator[Change]:
     if is_same(old, new):
         return
-    if isinstance(old, dict) and isinstance(new, dict):
+    if len(path) > PATH_LENGTH_MAX:  # Each change below it would repeat the path.
+        yield Change(path=path, old=old, new=new)
+    elif isinstance(old, dict) and isinstance(new, dict):
         for name in [*old, *(name for name in new if name not in old)]:
             below = f"{path}.{name}" if path else str(name)
             yield from differences(below, old.get(name, MISSING), new.get(name, MISSING))

@@ -3,6 +3,7 @@
 from horae_sdk._async.client import RESUME_AFTER_S, AsyncClient
 from horae_sdk._async.pool import AsyncPool
 from horae_sdk._events import LogEvent, LogPiece, StoredLog
+from horae_sdk._json import Number
 from horae_sdk._requests import parse_addresses
 from horae_sdk._signing import BadSignature, verify_signature
 from horae_sdk._sync.client import Client
@@ -40,6 +41,7 @@ __all__ = [
     "LogPiece",
     "NoQuorum",
     "NotFound",
+    "Number",
     "Pool",
     "RateLimited",
     "Refused",

@@ -5,13 +5,14 @@ import os
 import random
 import ssl
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any
 
 import httpx
 import msgspec
 
+from horae_sdk._json import decode_json
 from horae_sdk._proxies import ProxiedError
 from horae_sdk._requests import without_password
 from horae_sdk.errors import (
@@ -235,10 +236,10 @@ def _response_error(
     return from_problem(problem | {"status": status}, float(retry_after) if retry_after.isdecimal() else 0)
 
 
-def json_object(content: bytes) -> dict[str, Any] | None:
+def json_object(content: bytes, decode: Callable[[bytes], Any] = decode_json) -> dict[str, Any] | None:
     """Decode a JSON object, or return None if the content is something else."""
     try:
-        value = msgspec.json.decode(content)
+        value = decode(content)
     except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     return value if isinstance(value, dict) else None

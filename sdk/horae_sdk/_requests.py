@@ -1,13 +1,12 @@
-"""The parts of a request: addresses, TLS settings, paths, queries, headers and bodies."""
+"""The parts of a request: addresses, TLS settings, paths, queries and headers."""
 
-import json
 import os
 import re
 import secrets
 import socket
 import ssl
 from collections.abc import Mapping, Sequence
-from datetime import date, timedelta
+from datetime import date
 from functools import cache
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -21,7 +20,6 @@ NDJSON = "application/x-ndjson"
 OWN_TEAM = "-"
 """The `team` parameter that stands for the token's team, or for `default`."""
 BATCH_NAMES_MAX = 500
-PATH_DEPTH_MAX = 16
 UNSET = sentinel("UNSET")
 """The default of an argument for which None is a value."""
 
@@ -97,42 +95,6 @@ def encode_headers(headers: Mapping[str, str]) -> dict[bytes, bytes]:
                 f"{subject} contains a line break or control character. Check that it was copied correctly."
             )
     return {name.encode(): value.strip().encode(errors="replace") for name, value in headers.items()}
-
-
-def encode_json(value: Any) -> bytes:
-    """Encode a value, with a datetime as RFC 3339 text and a timedelta as seconds. Raises BadArgument."""
-    try:
-        return _ENCODER.encode(value).encode()
-    except (TypeError, ValueError, RecursionError) as error:
-        reason = "a string is not valid Unicode" if isinstance(error, UnicodeError) else error
-        field = "" if isinstance(error, RecursionError) else _failing_path(value).removeprefix(".")
-        raise BadArgument(f"The request cannot be encoded as JSON. {field or 'body'}: {reason}") from None
-
-
-def _failing_path(value: Any, depth: int = PATH_DEPTH_MAX) -> str:
-    """Return the path of the first part of a value that cannot be encoded, such as `.args[2]`."""
-    parts = {f".{name}": part for name, part in value.items()} if isinstance(value, Mapping) else {}
-    parts |= {f"[{index}]": part for index, part in enumerate(value)} if isinstance(value, list | tuple) else {}
-    for step, part in parts.items() if depth else ():
-        try:
-            _ENCODER.encode(part).encode()
-        except TypeError, ValueError, RecursionError:
-            return step + _failing_path(part, depth - 1)
-    return ""
-
-
-def _plain(value: Any) -> Any:
-    if isinstance(value, date):
-        return value.isoformat()
-    if isinstance(value, timedelta):
-        seconds = value.total_seconds()
-        return int(seconds) if seconds.is_integer() else seconds
-    if isinstance(value, Mapping):
-        return dict(value)
-    raise TypeError(f"convert the {type(value).__name__} to a string, number, list or dict")
-
-
-_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_plain)
 
 
 def path_of(kind: str, name: str, rest: str = "") -> str:

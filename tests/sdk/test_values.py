@@ -1,19 +1,23 @@
 """Jobs by name, Python values in requests, and the types that an application's type checker sees."""
 
 import asyncio
+import copy
+import json
 import os
 import re
 import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
+from enum import IntEnum, StrEnum
 from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
 
-from horae_sdk import AsyncClient, BadArgument, Client, Invalid, NotFound
+from horae_sdk import AsyncClient, BadArgument, Client, Invalid, NotFound, Number
 from horae_sdk._async.client import PAGE_ITEMS_MAX
+from horae_sdk._json import encode_json
 from horae_sdk._requests import BATCH_NAMES_MAX
 from httpapi.routes.jobs import NAMES_MAX
 from node.interface.paging import LIST_LIMIT_MAX
@@ -99,6 +103,28 @@ async def test_naive_datetime_without_a_time_zone_names_the_field(client: AsyncC
 async def test_value_that_is_not_json_names_the_field(client: AsyncClient, fields: Any, named: str) -> None:
     with pytest.raises(BadArgument, match=named):
         await client.put_job(JOB | fields)
+
+
+async def test_saving_a_job_that_was_read_keeps_its_numbers(client: AsyncClient) -> None:
+    spellings = ["1.10", "0.1234567890123456789012", "1E3"]
+    await client.put_job(JOB | {"args": list(map(Number, spellings)), "timeout_s": 1.5})
+    job = copy.deepcopy(await client.get_job(JOB["name"]))
+    saved = await client.put_job(job | {"description": "x"})
+    assert [number.text for number in saved["args"]] == spellings
+    assert json.loads(json.dumps(saved))["args"] == saved["args"] == [1.1, 0.12345678901234568, 1000]
+    assert type(saved["timeout_s"]) is float
+
+
+@pytest.mark.parametrize("text", ["nan", "1_0", " 1", "+1", '1,"a":2'])
+def test_number_must_be_json(text: str) -> None:
+    with pytest.raises(ValueError, match="JSON number"):
+        Number(text)
+
+
+def test_subclasses_and_keys_are_encoded_as_by_the_json_module() -> None:
+    color, size = StrEnum("Color", "RED").RED, IntEnum("Size", "S").S
+    value = {color: (color, size), size: type("Safe", (str,), {})("é"), None: True, False: 1.5}
+    assert encode_json(value).decode() == json.dumps(value, ensure_ascii=False, separators=(",", ":"))
 
 
 APPLICATION = """

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import time
+from decimal import Decimal
 from functools import cache
 from pathlib import Path
 
@@ -22,6 +23,11 @@ def speak(text: str, times: int = 1, fails: bool = False) -> int:
     if fails:
         sys.exit(3)
     return os.getpid()
+
+
+@tasks.task
+def price(exact: Decimal, rough: float) -> str:
+    return f"{exact} {rough}"
 
 
 @tasks.task

@@ -9,7 +9,7 @@ import click
 lazy import msgspec
 
 from horae.cli.support.api import call, client_options
-from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, cell, progress, sanitize, wants_table
+from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, cell, json_line, progress, sanitize, wants_table
 from node.base.text import MIB, UnreadableText, read_text
 lazy from horae.cli.support.manifests.json_parser import read_json
 lazy from horae.cli.support.manifests.values import InvalidSyntax, InvalidValues, Problem, job_shape
@@ -130,7 +130,7 @@ def _refusal(number: int, problems: list[Problem]) -> Json:
 
 def _print_result(result: Json, *, as_table: bool) -> None:
     if not as_table:
-        click.echo(msgspec.json.encode(result))
+        click.echo(json_line(result))
     elif result["status"] not in RESULTS:
         problem = result["problem"]
         errors = [f"{error.get('path') or 'line'}: {error.get('message')}" for error in problem.get("errors", ())]

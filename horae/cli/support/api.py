@@ -25,7 +25,7 @@ from horae.cli.support.contexts import write_cluster_id
 from horae.cli.support.member import installed_config
 from horae.cli.support.output import combined, output_option, sanitize
 from node.base.ulid import resembles_ulid
-lazy from horae.cli.support.throttling import ThrottledPool
+lazy from horae.cli.support.client import CliClient, ThrottledPool
 lazy from horae_sdk import (
     AsyncClient,
     BadArgument,
@@ -87,7 +87,7 @@ async def connect(
 ) -> AsyncIterator[AsyncClient]:
     """Yield a client that tries each address once, because a person is waiting. Raises BadArgument."""
     async with ThrottledPool(parse_addresses(server), tls, renew) as transport:
-        yield AsyncClient(server, token=token or "", cluster_id=cluster_id, retry_s=0, transport=transport, **options)
+        yield CliClient(server, token=token or "", cluster_id=cluster_id, retry_s=0, transport=transport, **options)
 
 
 def call[T](server: str, work: Callable[[AsyncClient], Awaitable[T]], *, token: str | None = None) -> T:

@@ -17,7 +17,9 @@ lazy from rich.cells import cell_len
 lazy from rich.console import Console
 lazy from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
+from horae.cli.support.controls import escape_controls
 lazy from horae.cli.support.manifests import dump_yaml
+lazy from node.base.exact_json import decode_exact
 
 Json = Mapping[str, Any]
 
@@ -74,9 +76,14 @@ def show(value: Any, output: str | None, as_text: Callable[[Any], str]) -> None:
         _print(as_text(value))
         return
     if output == "yaml":
-        _print(dump_yaml(msgspec.to_builtins(value)).removesuffix("\n"))
+        _print(dump_yaml(decode_exact(msgspec.json.encode(value))).removesuffix("\n"))
         return
-    _print(msgspec.json.format(msgspec.json.encode(value), indent=2))
+    _print(msgspec.json.format(json_line(value), indent=2))
+
+
+def json_line(value: Any) -> str:
+    """Encode a value as one line of JSON that is safe to print to a terminal."""
+    return escape_controls(msgspec.json.encode(value).decode())
 
 
 def format_time(time: str) -> str:
@@ -269,7 +276,7 @@ def fields(pairs: Sequence[tuple[str, Any]]) -> str:
 
 
 def _format_field(name: str, value: Any) -> str:
-    if isinstance(value, dict | list):
+    if isinstance(value, dict | list | msgspec.Raw):
         value = msgspec.json.encode(value).decode()
     text = "-" if value is None else _printable(str(value))
     return colorize(text) if name in STATE_COLUMNS else text

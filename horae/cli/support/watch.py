@@ -7,13 +7,12 @@ from typing import Any, Protocol
 lazy import asyncio
 
 import click
-lazy import msgspec
 lazy from rich.console import Console, Group
 lazy from rich.live import Live
 lazy from rich.text import Text
 
 from horae.cli.support.api import call
-from horae.cli.support.output import Json, sanitize, show, wants_table
+from horae.cli.support.output import Json, json_line, sanitize, show, wants_table
 lazy from horae_sdk import AsyncClient, NoQuorum, Unreachable
 
 WATCH_EVERY_S = 2.0
@@ -79,10 +78,10 @@ class _Lines:
     """A screen that prints each changed result as one line of JSON."""
 
     def __init__(self) -> None:
-        self._last: bytes | None = None
+        self._last: str | None = None
 
     def show(self, value: Json) -> None:
-        line = msgspec.json.encode(value)
+        line = json_line(value)
         if line != self._last:
             click.echo(line)
             self._last = line

@@ -14,13 +14,13 @@ import httpx
 
 from horae_sdk._events import EventDecoder, LogEvent, StoredLog
 from horae_sdk._failover import json_object
+from horae_sdk._json import decode_json, encode_json
 from horae_sdk._requests import (
     DEFAULT_ADDRESS,
     NDJSON,
     OWN_TEAM,
     UNSET,
     batches_of,
-    encode_json,
     idempotency_header,
     if_match,
     name_of,
@@ -59,6 +59,8 @@ class Client:
 
     Every method raises a subclass of ClientError if it fails.
     """
+
+    _decode_json = staticmethod(decode_json)
 
     def __init__(
         self,
@@ -1054,7 +1056,7 @@ class Client:
         return [self._decode(line, read_only=False) for line in response.splitlines() if line]
 
     def _decode(self, content: bytes, *, read_only: bool) -> Any:
-        value = json_object(content)
+        value = json_object(content, self._decode_json)
         if value is None:
             raise Unreachable([f"{self.address}: {NOT_HORAE}"], definite=read_only)
         return value

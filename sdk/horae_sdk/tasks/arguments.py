@@ -10,6 +10,8 @@ from typing import Any
 
 import msgspec
 
+from horae_sdk._json import Number, encode_json
+
 ARGUMENTS_BYTES_MAX = 64 * 1024
 DEPTH_MAX = 60
 """The API accepts 64 levels, including those of the request around a value."""
@@ -90,7 +92,7 @@ class Parameters:
     def _decode(self, name: str, value: object) -> Any:
         annotation = self._types[name]
         try:
-            return msgspec.json.decode(msgspec.json.encode(value), type=annotation, dec_hook=_load_model)
+            return msgspec.json.decode(encode_json(value), type=annotation, dec_hook=_load_model)
         except Exception as error:
             raise self._error(name, f": {error}") from None
 
@@ -100,6 +102,8 @@ class Parameters:
 
 
 def _dump_model(value: Any, *, by_alias: bool) -> Any:
+    if isinstance(value, Number):
+        return float(value)
     if not hasattr(value, "model_dump"):  # Pydantic
         raise TypeError(f"{type(value).__name__} cannot be stored as JSON. Pass its ID or a dataclass instead.")
     return value.model_dump(mode="json", by_alias=by_alias, round_trip=True)

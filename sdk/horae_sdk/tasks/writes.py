@@ -9,7 +9,8 @@ from typing import Any, Literal, cast
 
 import msgspec
 
-from horae_sdk._requests import RETRY_KEY_PREFIX, encode_json
+from horae_sdk._json import encode_json
+from horae_sdk._requests import RETRY_KEY_PREFIX
 from horae_sdk.errors import Conflict, NotFound, Refused, from_problem
 from horae_sdk.models import JobRequest, JobRequestPatch
 from horae_sdk.tasks.jobs import Jobs, naming

@@ -16,6 +16,7 @@ from typing import Any, TextIO, cast
 
 import msgspec
 
+from horae_sdk._json import decode_json
 from horae_sdk.tasks.calls import Call
 from horae_sdk.worker.loading import load
 from horae_sdk.worker.wear import memory_mib
@@ -69,7 +70,7 @@ def main(locator: str, descriptor: int) -> None:
             runner.run(_readable(channel))
             if not (line := lines.readline()):
                 break
-            assignment = msgspec.json.decode(line)
+            assignment = decode_json(line)
             call = Call(tasks.declared[assignment["task"]], assignment, tasks.around_run)
             report = copy_context().run(call.run, runner)
             ended, call = call, None

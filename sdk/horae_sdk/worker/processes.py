@@ -13,6 +13,7 @@ from contextlib import suppress
 
 import msgspec
 
+from horae_sdk._json import encode_json
 from horae_sdk.tasks.calls import STOPPED, Assignment, Output, Report
 from horae_sdk.tasks.jobs import log
 from horae_sdk.worker import watchdog
@@ -63,7 +64,7 @@ class ProcessSlot:
     async def call(self, assignment: Assignment) -> Report:
         self._read_output()
         output = self._output = Output()
-        self._writer.write(msgspec.json.encode(assignment) + b"\n")
+        self._writer.write(encode_json(assignment) + b"\n")
         report: Report
         if line := await self._receive():
             report, size_mib = msgspec.json.decode(line)

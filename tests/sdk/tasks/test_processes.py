@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from horae_sdk import Number
 from horae_sdk.__main__ import main
 from horae_sdk.worker import output
 from horae_sdk.worker.processes import ProcessSlot
@@ -33,6 +34,12 @@ async def printed(capsys: pytest.CaptureFixture[bytes], text: bytes) -> None:
     async with asyncio.timeout(60):
         while text not in capsys.readouterr().out:  # noqa: ASYNC110
             await asyncio.sleep(0.02)
+
+
+@pytest.mark.slow
+async def test_decimal_parameter_gets_every_digit(slot: ProcessSlot) -> None:
+    arguments = {"exact": Number("0.1234567890123456789010"), "rough": Number("1.10")}
+    assert (await attempt(slot, "price", arguments).run())["result"] == "0.1234567890123456789010 1.1"
 
 
 @pytest.mark.slow

@@ -71,5 +71,5 @@ def throttle(monkeypatch: pytest.MonkeyPatch, requests: int) -> list[TooMany]:
         return groups(items)
 
     monkeypatch.setattr(changes, "_groups", limited)
-    monkeypatch.setattr("horae.cli.support.throttling.THROTTLED_WAIT_S", 0)
+    monkeypatch.setattr("horae.cli.support.client.THROTTLED_WAIT_S", 0)
     return left

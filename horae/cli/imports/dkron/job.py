@@ -56,7 +56,7 @@ def convert_job(document: Document, settings: Settings) -> Imported:
     fields = document.body if isinstance(document.body, dict) else {}
     name = str(fields.get("name") or "")
     source = ":".join(filter(None, ("dkron", settings.cluster)))
-    line = document.lines.get("", 1)
+    line = document.line
     imported = Imported(file=document.file, line=line, text=f"job {name or '?'}", source=source, key=name)
     definition = {field: value for field, value in fields.items() if value is not None and field not in _STATUS_FIELDS}
     try:

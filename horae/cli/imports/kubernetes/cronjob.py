@@ -35,7 +35,7 @@ def convert_cronjob(document: Document, settings: Settings) -> Imported | None:
     """Convert a document to a job, or return None if it is not a CronJob."""
     if not isinstance(document.body, dict) or document.body.get("kind") != "CronJob":
         return None
-    imported = Imported(file=document.file, line=document.lines.get("", 1), text="", source="", key="")
+    imported = Imported(file=document.file, line=document.line, text="", source="", key="")
     reader = Reader(imported)
     members = {name: value for name, value in document.body.items() if name not in ("kind", "status")}
     if members.pop("apiVersion", None) not in VERSIONS:

@@ -4,10 +4,10 @@ import itertools
 import json
 import re
 from collections.abc import Iterator
-from functools import partial
+from functools import cache, partial
 from typing import Any, NoReturn
 
-from horae.cli.support.manifests.document import Lines
+from horae.cli.support.manifests.document import FindLines, Lines
 from horae.cli.support.manifests.values import TOO_DEEP, InvalidSyntax, Shape, Unquoted, typed
 from node.base.text import pasting_hint
 
@@ -15,7 +15,7 @@ _TOKEN = re.compile(r'"(?:[^"\\]|\\.)*+"|[][{},\n]|[^][{},:\s]+')
 _VALUE_START = re.compile(r"[^ \t\r\n\ufeff]")  # Files that were joined with `cat` keep their byte order marks.
 
 
-def parse_json(text: str) -> Iterator[tuple[Any, Lines]]:
+def parse_json(text: str) -> Iterator[tuple[Any, FindLines]]:
     """Yield each of a sequence of JSON values, with or without white space between them. Raises InvalidSyntax."""
     line, start, end = 1, 0, 0
     while found := _VALUE_START.search(text, end):
@@ -31,7 +31,7 @@ def parse_json(text: str) -> Iterator[tuple[Any, Lines]]:
             raise InvalidSyntax(line, TOO_DEEP) from None
         except ValueError as error:  # from the decoder's hooks, which are not told the position
             raise InvalidSyntax(None, str(error)) from None
-        yield body, Lines(partial(_find_lines, text, slice(start, end), line))
+        yield body, cache(partial(_find_lines, text, slice(start, end), line))
 
 
 def read_json(text: str, shape: Shape) -> Any:
@@ -60,11 +60,11 @@ _DECODER = json.JSONDecoder(
 )
 
 
-def _find_lines(text: str, span: slice, line: int) -> dict[str, int]:
-    """Return the line of each field of a valid JSON value that starts on `line`."""
-    lines: dict[str, int] = {}
-    parents: list[tuple[str, Iterator[int] | None]] = []  # The path of each open object, or of a list with its indexes.
-    path, previous = "", ""
+def _find_lines(text: str, span: slice, line: int) -> Lines:
+    """Return the lines of a valid JSON value that starts on `line`."""
+    whole = field = Lines(line)
+    parents: list[tuple[Lines, Iterator[int] | None]] = []  # Each open object, or each open list with its indexes.
+    previous = ""
     for token in _TOKEN.findall(text[span]):
         if token == "\n":
             line += 1
@@ -73,9 +73,8 @@ def _find_lines(text: str, span: slice, line: int) -> dict[str, int]:
             parents.pop()
         elif previous in ("{", "[", ","):
             parent, indexes = parents[-1]
-            path = f"{parent}[{next(indexes)}]" if indexes else f"{parent}.{token[1:-1]}".removeprefix(".")
-        lines.setdefault(path, line)
+            field = parent.add(f"[{next(indexes)}]" if indexes else token[1:-1], line)
         if token in ("{", "["):
-            parents.append((path, itertools.count() if token == "[" else None))
+            parents.append((field, itertools.count() if token == "[" else None))
         previous = token
-    return lines
+    return whole

@@ -1,8 +1,7 @@
 """Reading of files, directories and standard input into documents."""
 
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from functools import cache, partial
+from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -81,13 +80,12 @@ def _items(whole: Document, is_kubernetes: bool) -> Iterator[Document]:
     if items is None:
         yield whole
         return
-    by_item = cache(partial(_lines_by_item, whole.lines))
 
-    def lines_of(index: int) -> Mapping[str, int]:
-        return by_item()[f"{prefix}[{index}]"]
+    def lines_of(index: int) -> Lines:
+        return whole.lines().nearest(f"{prefix}[{index}]")[0]
 
     for index, item in enumerate(items):
-        yield replace(whole, place=f"{whole.place}[{index}]", body=item, lines=Lines(partial(lines_of, index)))
+        yield replace(whole, place=f"{whole.place}[{index}]", body=item, lines=partial(lines_of, index))
 
 
 def _listed(body: Any, is_kubernetes: bool) -> tuple[list[Any] | None, str]:
@@ -98,11 +96,3 @@ def _listed(body: Any, is_kubernetes: bool) -> tuple[list[Any] | None, str]:
         if is_list:
             return body["items"], "items"
     return None, ""
-
-
-def _lines_by_item(lines: Mapping[str, int]) -> dict[str, dict[str, int]]:
-    by_item: dict[str, dict[str, int]] = defaultdict(dict)
-    for path, line in lines.items():
-        item, _, rest = path.partition(".")
-        by_item[item][rest] = line
-    return by_item

@@ -1,7 +1,7 @@
 """The type of each unquoted value, chosen by its field so that it arrives as it was typed.
 
 - Where a job has text, such as a variable in `env`, the value is that text.
-- In `args`, which Horae only passes on, a number is refused if the target would receive another spelling.
+- In `args`, which Horae only passes on, a number keeps its spelling. One that JSON cannot spell is refused.
 - Elsewhere, only the value counts. As in YAML 1.2, `on`, `no`, `12:30` and dates are strings.
 """
 
@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec import inspect
 
+from node.base.exact_json import decode_exact
 lazy from statemachine.model.job_spec import JobRequest
 
 DEPTH_MAX = 100
@@ -26,6 +27,8 @@ SHOWN_LENGTH_MAX = 40
 NULLS = frozenset({"", "~", "null", "Null", "NULL"})
 NUMBER = re.compile(r"[-+]?(?:(?P<integer>[0-9]+)|(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?)\Z")
 """The numbers of YAML 1.2, minus octal and hexadecimal ones."""
+_JSON_NUMBER = re.compile(r"0|-?[1-9][0-9]*|-?(0|[1-9][0-9]*)(\.[0-9]+|(\.[0-9]+)?[eE][-+]?[0-9]+)")
+"""The numbers that a node passes on as they are written. The integer -0 is not one."""
 _OCTAL = re.compile(r"[-+]?0[0-7]+")
 _GO_INTEGER = re.compile(r"[-+]?(0x[0-9a-fA-F]+|0o[0-7]+|[0-9][0-9_]*)")
 _SURROGATE = re.compile("[\ud800-\udfff]")
@@ -141,19 +144,14 @@ def _read_value(text: str) -> Any:
 
 def _read_data(text: str) -> Any:
     value = _read_value(text)
-    if type(value) not in (int, float) or text in _usual_spellings(value):
+    if type(value) not in (int, float):
         return value
+    if _JSON_NUMBER.fullmatch(text):
+        return decode_exact(text.encode())
     sent = msgspec.json.encode(value).decode()
     if len(text) > SHOWN_LENGTH_MAX:
         raise ValueError("this number would not arrive as it is written; quote it")
     raise ValueError(f'{text} would arrive as {sent}; quote it ("{text}"), or write {sent} if it is a number')
-
-
-def _usual_spellings(number: float) -> Iterator[str]:
-    """Yield the spellings that exports have, which differ only in the form of an exponent: 1e-7, 1e-07 and 1.0e-07."""
-    yield repr(number)
-    yield msgspec.json.encode(number).decode()
-    yield repr(number).replace("e", ".0e") if "." not in repr(number) else repr(number)
 
 
 def _read_file_mode(text: str) -> Any:

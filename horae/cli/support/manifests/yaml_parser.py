@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, NoReturn
 
 import yaml
 
-from horae.cli.support.manifests.document import Lines
+from horae.cli.support.manifests.document import FindLines, Lines
 from horae.cli.support.manifests.values import BOOLEANS, DEPTH_MAX, NULLS, NUMBER, TOO_DEEP, InvalidSyntax, Unquoted
 from node.base.text import MIB, SPACE_LOOK_ALIKES, line_of, pasting_hint
 
@@ -25,13 +25,13 @@ _ENDS = frozenset({yaml.SequenceEndEvent, yaml.MappingEndEvent, yaml.StreamEndEv
 _FALSE_INDENTS = tuple(SPACE_LOOK_ALIKES)
 
 
-def parse_yaml(text: str) -> Iterator[tuple[Any, Lines]]:
+def parse_yaml(text: str) -> Iterator[tuple[Any, FindLines]]:
     """Yield each document that has more than comments. Raises InvalidSyntax."""
     lines = _LineIndex(text)
     try:
         for number, body in enumerate(_Builder(text).documents()):
             if not (isinstance(body, Unquoted) and body in NULLS):
-                yield body, Lines(partial(lines.of_document, number))
+                yield body, partial(lines.of_document, number)
     except yaml.MarkedYAMLError as error:
         raise _explained(error, text) from None
     except yaml.reader.ReaderError as error:
@@ -223,24 +223,21 @@ class _LineIndex:
     def __init__(self, text: str) -> None:
         self._text = text
 
-    def of_document(self, number: int) -> dict[str, int]:
+    def of_document(self, number: int) -> Lines:
         return self._documents[number]
 
     @cached_property
-    def _documents(self) -> list[dict[str, int]]:
+    def _documents(self) -> list[Lines]:
         events = _Events(self._text)
-        return [_find_lines(events, first, "", {}) for first in events.documents()]
+        return [_find_lines(events, first, Lines(_line(first))) for first in events.documents()]
 
 
-def _find_lines(events: _Events, event: Any, path: str, lines: dict[str, int]) -> dict[str, int]:
-    lines.setdefault(path, _line(event))
+def _find_lines(events: _Events, event: Any, lines: Lines) -> Lines:
     if type(event) is yaml.SequenceStartEvent:
         for index, item in enumerate(events.until_end()):
-            _find_lines(events, item, f"{path}[{index}]", lines)
+            _find_lines(events, item, lines.add(f"[{index}]", _line(item)))
     elif type(event) is yaml.MappingStartEvent:
         for key in events.until_end():
             name = key.value if type(key) is yaml.ScalarEvent else f"*{key.anchor}"
-            below = f"{path}.{name}" if path else name
-            lines.setdefault(below, _line(key))
-            _find_lines(events, events.next(), below, lines)
+            _find_lines(events, events.next(), lines.add(name, _line(key)))
     return lines

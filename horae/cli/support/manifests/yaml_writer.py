@@ -3,12 +3,13 @@
 import re
 from typing import Any
 
+import msgspec
 import yaml
 
+from horae.cli.support.controls import CONTROL, escape_controls
 from horae.cli.support.manifests.values import NUMBER
 
 _OCTAL = re.compile(r"0o[0-7]+")
-_UNICODE_LINE_BREAK = re.compile("[\x85\u2028\u2029]")
 _MARK = "\ue000"
 _NEEDS_STAND_IN = re.compile(f"[{_MARK}\U00010000-\U0010ffff]")
 _STAND_IN = re.compile(f"{_MARK}([0-9a-f]{{6}})")
@@ -19,13 +20,21 @@ It folds lines only at spaces, so a stand-in stays whole.
 
 
 class _Dumper(yaml.CSafeDumper):
-    """A dumper that preserves strings exactly."""
+    """A dumper that preserves strings and numbers exactly."""
+
+    def ignore_aliases(self, data: Any) -> bool:
+        return True
+
+
+def _number_node(dumper: _Dumper, number: float | msgspec.Raw) -> yaml.ScalarNode:
+    """Spell a number as the job's target receives it. libyaml adds a tag where YAML 1.1 needs one, as in 1e3."""
+    return dumper.represent_scalar("tag:yaml.org,2002:float", msgspec.json.encode(number).decode())
 
 
 def _text_node(dumper: _Dumper, text: str) -> yaml.ScalarNode:
     style = None
-    if _UNICODE_LINE_BREAK.search(text):
-        style = '"'  # In other styles, these line breaks would become spaces.
+    if CONTROL.search(text):
+        style = '"'  # No other style has escapes.
     elif NUMBER.match(text) or _OCTAL.fullmatch(text):
         style = "'"  # The dumper quotes only the numbers of YAML 1.1, which lacks 1e3, 089 and 0o17.
     elif text[:1].isspace() and "\n" not in text:
@@ -44,6 +53,8 @@ def _character(stand_in: re.Match[str]) -> str:
 
 
 _Dumper.add_representer(str, _text_node)
+_Dumper.add_representer(float, _number_node)
+_Dumper.add_representer(msgspec.Raw, _number_node)
 
 
 def dump_yaml(value: Any) -> str:
@@ -51,4 +62,4 @@ def dump_yaml(value: Any) -> str:
     text: str = yaml.dump(
         value, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=120, default_flow_style=False
     )
-    return _STAND_IN.sub(_character, text)
+    return escape_controls(_STAND_IN.sub(_character, text))

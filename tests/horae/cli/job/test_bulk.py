@@ -97,5 +97,5 @@ def test_a_lasting_rate_limit_is_reported(
     horae: Horae, server: Server, jobs: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     throttle(monkeypatch, 1000)
-    monkeypatch.setattr("horae.cli.support.throttling.THROTTLED_FOR_S", 0.01)
+    monkeypatch.setattr("horae.cli.support.client.THROTTLED_FOR_S", 0.01)
     assert json.loads(horae("job", "pause", "-l", "env=prod", exit_code=1).stdout)["summary"]["failed"] == 2

@@ -27,6 +27,11 @@ CAUSE_BY_COMMAND = {
     "job validate -f long.yaml": "limit of 64 MiB of text",
     "job validate -f many.yaml": "limit of 2,000,000 values",
     "job validate -f merges.yaml": "limit of 2,000,000 values",
+    "job validate -f key.json": "args (line 1)",
+    "job validate -f key.yaml": "args (line 1)",
+    "job validate -f dots.json": "args (line 1)",
+    "dkron import key.json --tz UTC -o yaml": "key.json:1",
+    "k8s import key.yaml -o yaml": "key.yaml:1",
     "k8s import long.yaml -o yaml": "limit of 64 MiB of text",
     "job apply -f /dev/zero": "limit of 128 MiB",
     "job create -f /dev/zero": "limit of 128 MiB",
@@ -58,6 +63,11 @@ def test_endless_or_explosive_input_is_refused_with_its_cause(tmp_path: Path) ->
     (tmp_path / "long.yaml").write_text(nested_aliases("x" * 50_000))
     (tmp_path / "many.yaml").write_text(nested_aliases("[]"))
     (tmp_path / "merges.yaml").write_text(nested_aliases("{a: 1}", "{{<<: [{}]}}"))
+    job = JOB | {"name": "a", "kind": "Job"}
+    (tmp_path / "key.json").write_text(json.dumps([job | {"args": {"k" * 100_000: [0] * 50_000}}]))
+    (tmp_path / "dots.json").write_text(json.dumps(job | {"args": {"k." * 50_000: [0] * 50_000}}))
+    cronjob = "---\n{kind: CronJob, apiVersion: batch/v1}"
+    (tmp_path / "key.yaml").write_text(f"args:\n  ? {'k' * 100_000}\n  : {[0] * 50_000}\n{dump_yaml(job)}{cronjob}")
     (tmp_path / "horae").mkdir()
     contexts = '[contexts.zero]\nservers = ["http://127.0.0.1:7"]\ntoken_file = "/dev/zero"\n'
     contexts += '[contexts.ca]\nservers = ["https://127.0.0.1:7"]\nca_file = "/dev/zero"\n'

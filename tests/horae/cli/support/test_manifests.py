@@ -213,12 +213,18 @@ def test_saved_form_does_not_change_the_document(tmp_path: Path, save: Save, nam
     (tmp_path / name).write_bytes(save(text))
     [document], _ = read_manifests([str(tmp_path / name)])
     assert document.body == {"name": "𠮷", "args": "x\n"}
-    assert document.lines["args"] == 2
+    assert document.at("args").endswith("(line 2)")
 
 
-@pytest.mark.parametrize(
-    "number", ["01234", "0755", "1.10", "1234e56", "+4930123456", ".5", "5.", "-0", "1E3", "0.12345678901234567890"]
-)
+@pytest.mark.parametrize("number", ["1.10", "1234e56", "1E3", "-0.0", "0.12345678901234567890", "0.00001", "1e-7"])
+def test_json_number_keeps_its_spelling_in_args(tmp_path: Path, number: str) -> None:
+    [body] = bodies(tmp_path, f"args: {number}\n")
+    [again] = bodies(tmp_path, dump_yaml(body))
+    assert msgspec.json.encode(again).decode() == f'{{"args":{number}}}'
+    assert yaml.safe_load(dump_yaml(body)) == {"args": float(number)}
+
+
+@pytest.mark.parametrize("number", ["01234", "0755", "+4930123456", ".5", "5.", "-0", "01.5"])
 def test_number_that_would_lose_its_spelling_is_refused_in_args(tmp_path: Path, number: str) -> None:
     error = read_error(tmp_path, f"- name: a\n- args:\n    list: [1, {number}]\n")
     assert error.startswith("jobs.yaml:1[1]:args.list[1] (line 3): ")
@@ -227,7 +233,7 @@ def test_number_that_would_lose_its_spelling_is_refused_in_args(tmp_path: Path, 
 
 
 def test_each_misspelt_number_is_reported(tmp_path: Path) -> None:
-    _, errors = read(tmp_path, "args: {zip: 01234, ok: 1.5, version: 1.10}\n---\nargs: +49\n")
+    _, errors = read(tmp_path, "args: {zip: 01234, ok: 1.5, version: 01.10}\n---\nargs: +49\n")
     assert [error.split()[0].rpartition(":")[2] for error in errors] == ["args.zip", "args.version", "args"]
 
 
@@ -255,3 +261,9 @@ def test_merged_members_give_way_and_are_copies(tmp_path: Path) -> None:
     first, _, merged = bodies(tmp_path, text)
     assert merged == {"name": "c", "tz": "a", "team": "c", "args": {"x": 1}}
     assert merged["args"] is not first["args"]
+
+
+def test_key_with_dots_is_located(tmp_path: Path) -> None:
+    [document], _ = read(tmp_path, "labels:\n  a.b: x\n  a.c: y\nargs:\n- [1,\n  2]\n")
+    places = [document.at(path).rpartition(" ")[2] for path in ("labels.a.c", "labels.z", "args[0][1]")]
+    assert places == ["3)", "1)", "6)"]

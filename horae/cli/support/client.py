@@ -1,4 +1,4 @@
-"""Wait after status 429. A bulk change can exceed a node's `requests_per_s`, and must slow down instead of failing."""
+"""The CLI's variants of the SDK's client and pool."""
 
 import asyncio
 import ssl
@@ -6,15 +6,23 @@ from collections.abc import Callable, Sequence
 
 import httpx
 
-from horae_sdk import AsyncPool
+from horae_sdk import AsyncClient, AsyncPool
+from node.base.exact_json import decode_exact
 
 THROTTLED_FOR_S = 30.0
 THROTTLED_WAIT_S = 1.0
 
 
+class CliClient(AsyncClient):
+    """A client that reads numbers as a node does, so that the node's own code can validate and compare its jobs."""
+
+    _decode_json = staticmethod(decode_exact)
+
+
 class ThrottledPool(AsyncPool):
     """The SDK's pool, with retries for status 429 only. The client's `retry_s` would also wait for dead nodes.
 
+    A bulk change can exceed a node's `requests_per_s`, and must slow down instead of failing.
     `renew` returns the token for each request, so that a command can outlast a short-lived one.
     """
 
