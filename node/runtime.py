@@ -15,6 +15,7 @@ from node.leader.loop import LeaderLoop
 from node.leader.notifier import Notifier
 from node.leader.reencryption import ReencryptionLoop
 from node.leader.retention import RetentionLoop
+from node.leader.sealing import SealingLoop
 from node.leader.tick_check import TickCheckLoop
 from node.leader.timekeeper import TimekeeperLoop
 from node.policy.plans import PlanCache
@@ -170,6 +171,7 @@ class Runtime(NodePart):
         self._retention = RetentionLoop(context)
         self._tick_check = TickCheckLoop(context, tzdata=tzdata)
         self._reencryption = ReencryptionLoop(context, random_bytes=random_bytes)
+        self._sealing = SealingLoop(context, random_bytes=random_bytes)
         self._notifier = Notifier(context, delivery=delivery)
         self._snapshots_received = log.status.snapshots_received
         self._stopping = asyncio.Event()
@@ -225,6 +227,7 @@ class Runtime(NodePart):
                     supervise("retention", self._retention.run),
                     supervise("schedule", self._tick_check.run),
                     supervise("keys", self._reencryption.run),
+                    supervise("keys", self._sealing.run),
                     supervise("keys", lambda: self._key_check.run(lambda: self.probe.is_current)),
                     supervise("gateway", self.gateway.run),
                     supervise("diagnosis", self.conditions.run),

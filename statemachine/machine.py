@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from statemachine.access.audit import audited, note_action, store_audit_entries
+from statemachine.access.sealing import seal_rows
 from statemachine.access.secrets import add_data_key, delete_secret, put_secret, reencrypt_secrets
 from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token, use_join_token
@@ -177,6 +178,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.PutSecret: put_secret,
     c.ReencryptSecrets: reencrypt_secrets,
     c.AddDataKey: add_data_key,
+    c.SealRows: seal_rows,
     c.DeleteSecret: delete_secret,
     c.Audited: lambda ctx, command: audited(ctx, command, _handle),
     c.NoteAction: note_action,

@@ -30,9 +30,16 @@ type Ciphertexts = Mapping[tuple[Keys, str], Sealed]
 """Sealed texts by their place and their plain text."""
 
 
-def plain_credentials(record: Job | Team) -> list[Credential]:
-    """Return the credentials of a record that are not sealed. A record has either kind, but never both."""
-    return [] if record.sealed else [one for one in credentials_of(parts_of(record)) if one.shown != one.value]
+def plain_credentials(record: Job | Team | Notification) -> list[Credential]:
+    """Return the credentials of a record that are not sealed. A stored record has either kind, but never both."""
+    if record.sealed:
+        return []
+    if type(record) is Notification:
+        notify = {"url": record.url, "signing_secret": record.signing_secret, "to": [record.to]}
+        found = [one._replace(keys=one.keys[1:2]) for one in credentials_of({"notify": notify})]
+    else:
+        found = credentials_of(parts_of(record))
+    return [one for one in found if one.shown != one.value]
 
 
 class DataKeys:

@@ -46,6 +46,10 @@ SECRETS_MAX = 10_000
 """Secrets of all teams: about 160 MB at most."""
 DATA_KEY_TEAM = "!"
 """The owner of the secrets that are data keys. No team can have this name, so no job can refer to one."""
+SEALED_ROWS_MAX = 200
+"""Rows that one step of the scan for plain credentials reads: about 10 ms of work."""
+SEALED_KEY_BYTES_MAX = 400
+"""LMDB allows 511 bytes, including a job's shelf."""
 REENCRYPTED_SECRETS_MAX = 16
 """Secrets in one ReencryptSecrets command: 272 KiB at most."""
 SECRET_SEALED_BYTES_MAX = 17 * 1024

@@ -180,6 +180,18 @@ class Sealed(Record, frozen=True, kw_only=True):
 
 
 SealedTexts = Annotated[tuple[Sealed, ...], since(8)]
+SealedTable = Literal["teams", "jobs", "job_archive", "outbox", "notification_failures"]
+"""The tables that can hold credentials. Text is copied only from an earlier one to a later one."""
+
+
+@since(8)
+class SealingPass(Record, frozen=True, kw_only=True):
+    """The place of the scan that seals the credentials which an earlier release has stored in plain text."""
+
+    table: SealedTable | None = "teams"
+    """None once a whole pass has found nothing to seal."""
+    after: bytes = b""
+    has_found: bool = False
 
 
 class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):

@@ -48,6 +48,8 @@ from statemachine.model.limits import (
     REPAIR_KEY_BYTES_MAX,
     RESCHEDULE_ITEMS_MAX,
     RUN_ID_LENGTH_MAX,
+    SEALED_KEY_BYTES_MAX,
+    SEALED_ROWS_MAX,
     SECRET_NAME_LENGTH_MAX,
     SLOTS_MAX,
     TAGS_MAX,
@@ -71,6 +73,8 @@ from statemachine.model.records import (
     Job,
     KeyReport,
     Run,
+    SealedTable,
+    SealingPass,
     Secret,
     Stamp,
     Team,
@@ -1050,6 +1054,25 @@ class AddDataKey(Command, frozen=True, kw_only=True, tag="add_data_key"):
     secret: Secret
 
 
+@since(8)
+class SealedRow(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
+    """A row with its credentials sealed, and the SHA-256 digest of the value that it replaces."""
+
+    table: SealedTable
+    key: Annotated[bytes, Meta(min_length=1, max_length=SEALED_KEY_BYTES_MAX)]
+    """For `jobs`, the job's ID without its shelf."""
+    value: bytes
+    expected_digest: bytes
+
+
+@since(8)
+class SealRows(Command, frozen=True, kw_only=True, tag="seal_rows"):
+    """Replace rows that have plain credentials, and store the place of the scan. Rows that changed are left alone."""
+
+    rows: Annotated[tuple[SealedRow, ...], Meta(max_length=SEALED_ROWS_MAX)]
+    place: SealingPass
+
+
 class SecretReply(Reply, frozen=True, kw_only=True, tag="secret"):
     """code: ok | version_conflict | unknown_secret | secrets_limit (detail: the limit that was reached)."""
 
@@ -1351,6 +1374,7 @@ AnyCommand = (
     | ResumeCluster
     | ReencryptSecrets
     | AddDataKey
+    | SealRows
     | RaiseAlarm
     | SetClock
     | AcceptClock

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from statemachine.access.grants import missing_grant, requires_tokens
 from statemachine.access.idempotency import read_idempotency_entry
+from statemachine.access.sealing import SealingScan
 from statemachine.cluster.backups import may_claim_backup, read_backup_status
 from statemachine.cluster.integrity import own_report, read_alarms
 from statemachine.dead.index import DeadList
@@ -779,6 +780,9 @@ class ReadView(TableReader):
             start = secret_key(after[0][:TEAM_LENGTH_MAX], after[1][:SECRET_NAME_LENGTH_MAX]) + SEPARATOR
         for _, value in self._transaction.rows(prefix, start, db=self._tables.secrets):
             yield decode_secret(value)
+
+    def sealing_scan(self) -> SealingScan:
+        return SealingScan(self._transaction, self._tables)
 
     def secrets_by_key(self) -> dict[str, int]:
         """Return the number of stored secrets for each encryption key fingerprint."""

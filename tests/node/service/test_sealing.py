@@ -5,7 +5,7 @@ import os
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import msgspec
 import pytest
@@ -15,17 +15,23 @@ from aiohttp.test_utils import TestServer
 from executor.http.signing import signature_headers
 from horae.cli.cluster.rotation import promote, remove, stage
 from node.base.keyring import Keyring, KeyStore
+from node.base.proposals import commit
+from node.interface.edits import changed_fields
 from node.interface.errors import Conflict, Invalid, Unavailable
+from node.leader.sealing import SealingLoop
 from node.service.secrets import SecretRequest
 from node.service.teams import TeamRequest
+from raftlog.base.config import COMMAND_BYTES_MAX
 from statemachine.model.job_spec import JobRequest, Notify
 from statemachine.model.limits import SECRETS_TEAM_MAX
-from statemachine.model.records import Job, Run, RunState
+from statemachine.model.records import Job, Run, RunState, SealedTable
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import encode_command
+from statemachine.protocol.commands import SealRows
+from statemachine.store.tables import TABLE_NAMES
 from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 from tests.support.node.remote_workers import eventually
-from tests.support.statemachine.driver import open_session
+from tests.support.statemachine.driver import open_session, set_version
 
 OLD = Keyring.generate(os.urandom)
 PROMOTED = promote(stage(OLD, ["encryption_key"]))
@@ -186,3 +192,85 @@ async def test_a_node_that_missed_a_rotation_seals_nothing(node: LiveNode, recei
     node.log.apply([encode_command(msgspec.structs.replace(peer, keys=NEW.report()))])
     with pytest.raises(Unavailable):
         await node.service.jobs.create(receiver.job())
+
+
+# After an upgrade
+
+
+@pytest.fixture
+def version_7(node: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.service.core.proposer.STARTUP_WAIT_S", 0)
+    monkeypatch.setattr(node.node.runtime._leader, "_raise_version", lambda _: asyncio.sleep(0))
+    set_version(node.log.machine, 7)
+
+
+def plain_tables(node: LiveNode) -> set[str]:
+    with node.log.machine.begin() as state:
+        rows = {name: list(state.rows(b"", db=getattr(state.tables, name))) for name in TABLE_NAMES}
+    return {name for name in rows if "hunter" in str(rows[name])}
+
+
+async def seal_stored(node: LiveNode) -> int:
+    """Run the scan to its end, with another leader for each step. Return the number of steps."""
+    set_version(node.log.machine, 8)
+    for steps in range(100):
+        with node.read_view() as view:
+            if view.sealing_scan().place().table is None:
+                return steps
+        await SealingLoop(node.node.runtime._sealing._context, random_bytes=os.urandom).step()
+    pytest.fail("the scan does not end")
+
+
+@pytest.mark.usefixtures("version_7")
+async def test_stored_credentials_are_sealed_after_the_upgrade(
+    node: LiveNode, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.leader.sealing.SEALED_ROWS_MAX", 2)
+    jobs, notify = node.service.jobs, Notify(url=f"{receiver.url}fail?hunter3", signing_secret=SIGNING_KEY)
+    await node.service.teams.put("default", TeamRequest(notify=notify))
+    await jobs.delete((await jobs.create(receiver.job(name="deleted"))).job_id)
+    job_id = (await jobs.create(receiver.job(path="fail"))).job_id
+    await run(node, job_id)
+    await node.wait_until(lambda: failures(node, job_id) or None)
+    before = (await jobs.update(job_id, receiver.job(path="fail", priority=1))).view
+    assert plain_tables(node) == set(get_args(SealedTable))
+    assert await seal_stored(node) > 5
+    assert plain_tables(node) == set()
+    after = (await jobs.get(job_id))[0]
+    assert (jobs.with_credentials(after.job), after.notification_failures) == (before.job, before.notification_failures)
+    assert changed_fields(*(await jobs.version_pair(job_id, 1, 2))[:2]) == ["priority"]
+    with node.read_view() as view:
+        [pending] = view.notifications_until(2**47 - 1)
+    await node.service.notifications._delivery.send(pending)
+    assert receiver.seen[-1][0].path_qs == "/fail?hunter3"
+
+
+@pytest.mark.usefixtures("version_7")
+async def test_a_job_that_changes_during_the_scan_is_sealed_by_the_next_pass(
+    node: LiveNode, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    job_id = (await node.service.jobs.create(receiver.job())).job_id
+
+    async def commit_after_a_pause(log: Any, command: Any, timeout_s: float) -> Any:
+        if type(command) is SealRows:
+            await node.service.jobs.pause(job_id)
+        return await commit(log, command, timeout_s)
+
+    monkeypatch.setattr("node.leader.sealing.commit", commit_after_a_pause)
+    await seal_stored(node)
+    assert plain_tables(node) == set()
+
+
+@pytest.mark.usefixtures("version_7")
+async def test_large_jobs_are_sealed_in_commands_that_fit(node: LiveNode) -> None:
+    for name in "abcd":
+        target = HttpTarget(url="http://127.0.0.1:9/", body="password=hunter2&" + "x" * 60_000)
+        await node.service.jobs.create(JobRequest(name=name, schedule="@every 9h", target=target))
+    await seal_stored(node)
+    assert plain_tables(node) == set() and max(map(len, node.log.commands)) <= COMMAND_BYTES_MAX
+
+
+async def test_a_new_cluster_waits_for_the_version_that_seals(node: LiveNode, receiver: Receiver) -> None:
+    set_version(node.log.machine, 7)
+    await node.service.jobs.create(receiver.job())
+    assert_no_leak(node)

@@ -2,11 +2,21 @@
 
 from statemachine.dead.causes import dead_run_of
 from statemachine.model.groups import GroupSpec
-from statemachine.model.records import AttemptOutcome, Calendar, DigestReport, Secret, Team, TickCheck, Token
+from statemachine.model.records import (
+    AttemptOutcome,
+    Calendar,
+    DigestReport,
+    SealingPass,
+    Secret,
+    Team,
+    TickCheck,
+    Token,
+)
 from statemachine.model.targets import HttpTarget
 from statemachine.model.timekeeping import ClockJump
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import (
+    encode,
     encode_command,
 )
 from tests.support.statemachine.driver import a_job, fire, open_session, put_job, skipped, tick
@@ -111,6 +121,11 @@ COMMANDS: list[c.Command] = [
     c.RevokeToken(now_ms=1, token_id="T", team="t"),
     c.UseJoinToken(now_ms=1, token_id="T", node="n2", raft="10.0.0.2:7101", machine="m"),
     c.AddDataKey(now_ms=1, secret=Secret(team="!", name="k", sealed=b"sealed")),
+    c.SealRows(
+        now_ms=1,
+        rows=(c.SealedRow(table="teams", key=b"t", value=encode(Team(team="t")), expected_digest=b"d"),),
+        place=SealingPass(after=b"t", has_found=True),
+    ),
     c.ReencryptSecrets(
         now_ms=1,
         items=(c.ReencryptItem(secret=Secret(team="t", name="k", sealed=b"n", key="f"), expected_digest=b"d"),),
