@@ -106,6 +106,9 @@ class RedrivenResponse(ResponseBody, frozen=True, kw_only=True):
     refused: Annotated[Count, doc("Runs that could not be redriven.")]
     remaining: Annotated[bool, doc("True if more dead runs remain.")]
     next_cursor: NextCursor
+    left_out: Annotated[
+        Count, doc("Lost `at_most_once` runs. They may have done their work, so redrive them by ID after a check.")
+    ]
 
 
 class GroupResponse(ResponseBody, frozen=True, kw_only=True):

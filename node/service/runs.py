@@ -7,7 +7,6 @@ from contextlib import (
     suppress,
 )
 from dataclasses import replace
-from functools import partial
 from io import BytesIO
 from typing import Unpack
 
@@ -29,6 +28,7 @@ from node.service.core.proposer import expect_ok, in_slices, read_after_commit
 from node.service.dead_runs import DEAD, listed_runs
 from node.service.search.history import RunHistory, before_cursor, node_runs_of
 from raftlog.base.interface import Lane
+from statemachine.dead.causes import dead_run_of
 from statemachine.model.limits import INT_MAX, STAMP_MAX
 from statemachine.model.records import (
     FINAL_STATES,
@@ -212,7 +212,10 @@ class Runs(BaseService):
         as_of: int = STAMP_MAX,
         cursor: str | None = None,
     ) -> RedrivenResponse:
-        """Redrive up to 1,000 listed runs that were dead at `as_of`, newest first. Count those that are rejected."""
+        """Redrive up to 1,000 listed runs that were dead at `as_of`, newest first. Count those that are rejected.
+
+        An `at_most_once` run that may have done its work is counted and left out. Only `redrive` repeats it.
+        """
         if (team is None) == (job_id is None):
             raise Invalid(errors=[FieldError(path="team", message="set exactly one of team and job_id")])
         listing = f"dead runs of {job_id or team} to redrive"
@@ -223,13 +226,21 @@ class Runs(BaseService):
             return (await listed_runs(self._deps, self._history, where, before_id, REDRIVE_MAX, 0, as_of))[0]
 
         dead, cut_at = await self._restore(read)
-        for run in {parent_id_of(run.run_id): run for run in dead if run.kind is RunKind.NODE}.values():
+        chosen = [run for run in dead if not _is_lost_at_most_once(run)]
+        for run in {parent_id_of(run.run_id): run for run in chosen if run.kind is RunKind.NODE}.values():
             await self._restore_relatives(run)
-        replies = await in_slices(partial(self._propose_redrive, as_of=as_of), [run.run_id for run in dead])
-        redriven = sum(reply.code == "ok" for reply in replies)
-        next_cursor = encode_cursor(listing, cut_at)
+
+        async def propose(run: Run) -> AnyReply:
+            # Someone else may have redriven the run since it was read, and that attempt may have been lost.
+            return await self._propose_redrive(run.run_id, as_of=dead_run_of(run).stamp)
+
+        redriven = sum(reply.code == "ok" for reply in await in_slices(propose, chosen))
         return RedrivenResponse(
-            redriven=redriven, refused=len(dead) - redriven, remaining=bool(cut_at), next_cursor=next_cursor
+            redriven=redriven,
+            refused=len(chosen) - redriven,
+            left_out=len(dead) - len(chosen),
+            remaining=bool(cut_at),
+            next_cursor=encode_cursor(listing, cut_at),
         )
 
     async def _restore_relatives(self, run: Run) -> None:
@@ -363,3 +374,15 @@ def _clamped(token: int) -> int:
 def _check_found(reply: AnyReply, run_id: str) -> None:
     if reply.code in ("unknown_run", "malformed"):
         raise NotFound.of("run", run_id)
+
+
+def _is_lost_at_most_once(run: Run) -> bool:
+    """Return whether a dead `at_most_once` run started an attempt whose result is not known.
+
+    Its reason does not tell: a lost attempt can also end in `run_timeout`, and a quarantine records no attempt.
+    """
+    if run.delivery != "at_most_once":
+        return False
+    if run.attempts and run.attempts[-1].attempt == run.attempt:
+        return run.attempts[-1].outcome is AttemptOutcome.LOST
+    return run.started_ms is not None

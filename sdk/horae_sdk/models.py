@@ -2639,6 +2639,8 @@ class RedrivenResponse(TypedDict):
     """True if more dead runs remain."""
     next_cursor: str | None
     """Cursor for the next page, or null on the last page."""
+    left_out: int
+    """Lost `at_most_once` runs. They may have done their work, so redrive them by ID after a check."""
 
 
 class TaskDeclaration(TypedDict):

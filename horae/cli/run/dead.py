@@ -22,6 +22,7 @@ from horae.cli.support.output import (
 from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.tasks import find_task
 from horae.cli.support.watch import show_or_watch, watch_option
+from node.base.wording import plural
 lazy from horae_sdk import AsyncClient
 
 
@@ -146,7 +147,7 @@ def redrive(
     """Retry dead (permanently failed) runs using the job's current definition.
 
     In a terminal, a filter shows the runs and asks for confirmation. It leaves out dismissed runs, and those that die
-    later. It includes runs whose result was lost, which may repeat work that was already done.
+    later. A lost at_most_once run may have done its work, so only its ID redrives it.
     Exits with 1 if any run cannot be retried.
 
     \b
@@ -162,15 +163,18 @@ def redrive(
     async def work(client: AsyncClient) -> Json:
         if run_ids:
             redriven = await _one_by_one("redriving", run_ids, client.redrive_run)
-            return {"redriven": redriven, "refused": 0, "remaining": False}
+            return {"redriven": redriven, "refused": 0, "left_out": 0, "remaining": False}
         scope = await _scope(client, job, team, application, task)
         question = "Redrive" if sys.stdin.isatty() and not yes else None
         runs = await confirmed_runs(client, scope, cause, question=question)
-        sums = await act_on_all(client.redrive_dead, runs, "redriving", ("redriven", "refused"))
+        sums = await act_on_all(client.redrive_dead, runs, "redriving", ("redriven", "refused", "left_out"))
         return {**sums, "remaining": False}
 
     done = call(server, work)
     show(done, output, _redriven)
+    if done["left_out"]:
+        lost = plural(done["left_out"], "lost at_most_once run")
+        click.echo(f"{lost} may have done the work. Check the target, then run `horae run redrive RUN_ID`.", err=True)
     if done["refused"]:
         raise CommandFailed("Some runs were not redriven. Run `horae run redrive RUN_ID` to see the reason.")
 
@@ -218,4 +222,5 @@ def _groups(page: Json, *, of_job: bool) -> str:
 
 def _redriven(done: Json) -> str:
     rejected = f", {done['refused']} rejected" if done["refused"] else ""
-    return f"{done['redriven']} redriven{rejected}"
+    left_out = f", {done['left_out']} left out" if done["left_out"] else ""
+    return f"{done['redriven']} redriven{rejected}{left_out}"

@@ -33,6 +33,8 @@ async def confirmed_runs(client: AsyncClient, scope: Json, cause: str | None, *,
         click.echo(group_table(page["items"]), err=True)
         if lost := sum(group["count"] for group in page["items"] if group["cause"] in UNKNOWN_RESULTS):
             click.echo(f"{plural(lost, 'lost or timed-out run')} may already have done the work.", err=True)
+            if question == "Redrive":
+                click.echo("Lost at_most_once runs are left out.", err=True)
         click.confirm(f"{question} {plural(total, 'dead run')}?", abort=True, err=True)
     return Confirmed(total, {**scope, "cause": cause, "as_of": page["as_of"]})
 
@@ -52,8 +54,9 @@ async def act_on_all(
         with progress(label, runs.total, min_total=PROGRESS_MIN_ITEMS) as advance:
             while True:
                 done = await send(**runs.request, cursor=cursor)
-                sums = {name: count + done[name] for name, count in sums.items()}
-                advance(sum(done[name] for name in counted))
+                counts = {name: done.get(name, 0) for name in counted}  # During an upgrade, a node may lack one.
+                sums = {name: sums[name] + counts[name] for name in counted}
+                advance(sum(counts.values()))
                 if (cursor := done["next_cursor"]) is None:
                     break
     except BaseException:  # Also after Ctrl-C.

@@ -10,7 +10,7 @@ const ACTIONS = {
   Redrive: {
     path: "/v1/runs:redrive",
     done: "redriven",
-    effect: "Each run starts again with the job's current definition and all of its retries.",
+    effect: "Each run starts again with the job's current definition and all of its retries. Lost at_most_once runs are left out.",
   },
   Dismiss: {
     path: "/v1/runs:dismiss",
@@ -23,7 +23,7 @@ const ACTIONS = {
  * `listing` is the response of /v1/dead-run-groups that counted them, and `changed` is called after each try. */
 export function confirmBulk(verb, { scope, name, listing, changed }) {
   const action = ACTIONS[verb];
-  const progress = { total: listing.total_runs, done: 0, refused: 0, cursor: null, hasUnansweredTry: false };
+  const progress = { total: listing.total_runs, done: 0, refused: 0, leftOut: 0, cursor: null, hasUnansweredTry: false };
   const message = [action.effect, verb === "Redrive" && lostWarning(listing), "Runs that die from now on are left alone."];
   return confirmAction({
     title: `${verb} ${count(listing.total_runs, "dead run")} of ${name}?`,
@@ -46,6 +46,7 @@ async function sendPages(action, body, progress) {
       const response = await write("POST", action.path, { ...body, cursor: progress.cursor });
       progress.done += response[action.done];
       progress.refused += response.refused ?? 0;
+      progress.leftOut += response.left_out ?? 0;
       progress.cursor = response.next_cursor;
     } while (progress.cursor);
   } catch (problem) {
@@ -57,15 +58,16 @@ async function sendPages(action, body, progress) {
   report(action, progress);
 }
 
-function report(action, { total, done, refused, hasUnansweredTry }) {
-  const gone = total - done - refused;
+function report(action, { total, done, refused, leftOut, hasUnansweredTry }) {
+  const gone = total - done - refused - leftOut;
   const isUnsure = hasUnansweredTry && gone > 0;
   const sentences = [
     isUnsure
       ? `${count(done + gone, "run")} ${action.done}: ${gone.toLocaleString("en-GB")} by the try that got no answer, unless someone else was quicker.`
       : `${count(done, "run")} ${action.done}.`,
     refused > 0 && `${count(refused, "run")} could not be redriven; redrive one to see why.`,
+    leftOut > 0 && `Left out ${count(leftOut, "lost at_most_once run")}; check the target, then redrive each one.`,
     gone > 0 && !isUnsure && `${count(gone, "run")} had already left the list.`,
   ];
-  toast(sentences.filter(Boolean).join(" "), refused > 0 ? "warn" : "good");
+  toast(sentences.filter(Boolean).join(" "), refused + leftOut > 0 ? "warn" : "good");
 }

@@ -575,8 +575,9 @@ class AsyncClient:
         cursor: str | None = None,
     ) -> models.RedrivenResponse:
         """Redrive up to 1,000 dead runs of a team, a job, a group, an application or a task. Return `redriven`,
-        `refused`, `remaining` and `next_cursor`.
+        `refused`, `left_out`, `remaining` and `next_cursor`.
 
+        Lost `at_most_once` runs are left out, because they may have done their work. `redrive_run` repeats one.
         `as_of` comes from `dead_run_groups`. Runs that died after that call are not redriven.
         """
         body = without_none(

@@ -51,3 +51,14 @@ def test_failed_redrive_says_how_far_it_came(horae: Horae, server: Server, monke
     monkeypatch.setattr("node.service.runs.REDRIVE_MAX", 2)
     monkeypatch.setattr(Runs, "redrive_dead", fail_after_first_page)
     assert "at least 2 of 3 runs redriven" in horae("run", "redrive", "--team", "default", exit_code=1).stderr
+
+
+def test_a_lost_at_most_once_run_is_redriven_only_by_its_id(horae: Horae, server: Server) -> None:
+    die(server, "failed")
+    lost = server.backend.fire(server.backend.create_job(name="payout", delivery="at_most_once"))
+    server.backend.start(lost)
+    server.backend.abandon(lost)
+    done = horae("run", "redrive", "--team", "default", "-o", "table")
+    assert done.stdout == "1 redriven, 1 left out\n"
+    assert "horae run redrive RUN_ID" in done.stderr and "already left" not in done.stderr
+    assert horae("run", "redrive", lost, "-o", "table").stdout == "1 redriven\n"

@@ -109,7 +109,7 @@ def test_bulk_redrive_continues_past_rejected_runs(
         server.backend.exhaust(server.backend.fire(job_id))
     horae("job", "delete", gone)
     result = horae("run", "redrive", "--team", "default", exit_code=1)
-    assert json.loads(result.stdout) == {"redriven": 3, "refused": 8, "remaining": False}
+    assert json.loads(result.stdout) == {"redriven": 3, "refused": 8, "left_out": 0, "remaining": False}
     assert "Run `horae run redrive RUN_ID` to see the reason." in result.stderr
 
 

@@ -6,6 +6,7 @@ import pytest
 from aiohttp import ClientSession
 from aiohttp.test_utils import TestClient
 
+from statemachine.protocol import commands as c
 from tests.support.httpapi.backend import Backend
 
 
@@ -50,7 +51,13 @@ async def test_bulk_redrive_by_team_or_job(backend: Backend, api: TestClient) ->
     await dead_runs(backend, 3)
     [other] = await dead_runs(backend, 1, team="billing")
     response = await api.post("/v1/runs:redrive", json={"team": "default"})
-    assert await response.json() == {"redriven": 3, "refused": 0, "remaining": False, "next_cursor": None}
+    assert await response.json() == {
+        "redriven": 3,
+        "refused": 0,
+        "left_out": 0,
+        "remaining": False,
+        "next_cursor": None,
+    }
     assert await listed(api) == [other]
     response = await api.post("/v1/runs:redrive", json={"job_id": backend.run(other).job_id})
     assert (await response.json())["redriven"] == 1
@@ -68,6 +75,7 @@ async def test_bulk_redrive_continues_from_its_cursor(
     assert await (await api.post("/v1/runs:redrive", json=body)).json() == {
         "redriven": 1,
         "refused": 0,
+        "left_out": 0,
         "remaining": False,
         "next_cursor": None,
     }
@@ -80,3 +88,43 @@ async def test_bulk_redrive_requires_either_team_or_job(empty_api: ClientSession
 
 async def test_redriving_an_unknown_run_returns_404(api: TestClient) -> None:
     assert (await api.post("/v1/runs/0193f2000000-01JD0000000000000000000000:redrive")).status == 404
+
+
+def lose(backend: Backend, run_id: str) -> None:
+    backend.start(run_id)
+    backend.abandon(run_id)
+
+
+def lose_and_archive(backend: Backend, run_id: str) -> None:
+    lose(backend, run_id)
+    backend.archive([run_id])
+
+
+def lose_after_its_timeout(backend: Backend, run_id: str) -> None:
+    backend.start(run_id)
+    backend.set_time(at_ms := backend.run(run_id).end_by_ms)
+    backend.apply(c.Deadline(now_ms=at_ms, run_id=run_id, at_ms=at_ms))
+    backend.abandon(run_id)
+
+
+def lose_in_quarantine(backend: Backend, run_id: str) -> None:
+    backend.start(run_id)
+    backend.apply(c.ReportStall(now_ms=backend.clock.now_ms, run_id=run_id, reason="stalled"))
+    backend.expire_session()
+    backend.apply(c.ReleaseQuarantine(now_ms=backend.clock.now_ms, job_id=backend.run(run_id).job_id))
+
+
+def fail(backend: Backend, run_id: str) -> None:
+    backend.finish(run_id, outcome="failed")
+
+
+@pytest.mark.parametrize("end", [lose, lose_and_archive, lose_after_its_timeout, lose_in_quarantine, fail])
+async def test_bulk_redrive_leaves_out_an_at_most_once_run_without_a_result(
+    backend: Backend, api: TestClient, end: Any
+) -> None:
+    job_id = await backend.create_job(delivery="at_most_once", max_retries=0, run_timeout_s=5)
+    end(backend, run_id := backend.fire(job_id))
+    [group] = (await (await api.get("/v1/dead-run-groups")).json())["items"]
+    done = await (await api.post("/v1/runs:redrive", json={"job_id": job_id, "cause": group["cause"]})).json()
+    assert (done["redriven"], done["left_out"]) == ((1, 0) if end is fail else (0, 1))
+    assert (await api.post(f"/v1/runs/{run_id}:redrive")).status == (409 if end is fail else 200)
