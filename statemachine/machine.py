@@ -49,6 +49,7 @@ from statemachine.jobs.groups import delete_group, put_group
 from statemachine.jobs.pause import pause_job, resume_job
 from statemachine.jobs.put import create_jobs, put_job
 from statemachine.jobs.reschedule import reschedule
+from statemachine.jobs.walk import step_new_walks, walk_runs
 from statemachine.model import cluster_version
 from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.protocol import commands as c
@@ -119,6 +120,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.PutGroup: put_group,
     c.DeleteGroup: delete_group,
     c.WakeGroups: wake_groups,
+    c.WalkRuns: walk_runs,
     c.StartBackfill: start_backfill,
     c.StepBackfill: step_backfill,
     c.CancelBackfill: cancel_backfill,
@@ -408,6 +410,8 @@ def _execute_all(ctx: ApplyContext, commands: Sequence[c.Command | bytes]) -> li
 def _execute(ctx: ApplyContext, command: c.Command) -> bytes:
     ctx.observe_clock(command.now_ms)
     reply = _handle(ctx, command)
+    if ctx.new_walks:
+        step_new_walks(ctx)
     promote_freed(ctx)
     ctx.subject = None
     return _OK if reply is OK else encode_reply(reply)
@@ -415,6 +419,8 @@ def _execute(ctx: ApplyContext, command: c.Command) -> bytes:
 
 def _maintain(ctx: ApplyContext, step: Step) -> None:
     step(ctx)
+    if ctx.new_walks:
+        step_new_walks(ctx)
     promote_freed(ctx)
 
 

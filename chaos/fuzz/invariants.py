@@ -72,6 +72,7 @@ from statemachine.store.tasks import (
     task_lane,
     task_queue_key,
 )
+from statemachine.store.walks import Walk
 
 
 class Driver(Protocol):
@@ -100,7 +101,8 @@ def check(driver: Driver) -> None:
     check_job_stats(driver, runs)
     check_health_and_labels(driver)
     check_deleted_names(driver)
-    check_parked_runs(runs)
+    check_unfinished_runs(driver, runs)
+    check_parked_runs(driver, runs)
     check_node_runs(driver, runs)
     check_deadlines(driver, runs)
     check_groups(driver, runs)
@@ -469,11 +471,28 @@ def check_health_and_labels(driver: Driver) -> None:
     assert set(driver.table("health_counts")) == {team_prefix(team or "") for team, health in counts if health != "new"}
 
 
-def check_parked_runs(runs: dict[str, Run]) -> None:
+def walks_of(driver: Driver) -> dict[str, Walk]:
+    return {key.decode(): decoder_of(Walk)(value) for key, value in driver.table("walks").items()}
+
+
+def check_unfinished_runs(driver: Driver, runs: dict[str, Run]) -> None:
+    """Check that the index has exactly the unfinished runs up to each job's mark, and that groups count their walks."""
+    marks = {key.decode(): value.decode() for key, value in driver.table("run_marks").items()}
+    unfinished = (run for run in runs.values() if run.state not in FINAL_STATES)
+    indexed = {f"{run.job_id}\0{run.run_id}".encode() for run in unfinished if run.run_id <= marks.get(run.job_id, "")}
+    assert set(driver.table("unfinished_runs")) == indexed
+    with driver.read_view() as view:
+        assert all(view.job(job_id) is not None for job_id in marks), "a mark must be deleted with its job's history"
+        joining = Counter({(group.team, group.name): group.joining for group in view.groups()})
+    assert joining == Counter((walk.team, walk.group) for walk in walks_of(driver).values() if walk.group is not None)
+
+
+def check_parked_runs(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that each parked run's job has an active run whose end will promote it (dkron#349), or is paused."""
     parked = {overlap_scope(run) for run in runs.values() if run.parked and run.waits_for is not WaitsFor.RESUME}
     active = {overlap_scope(run) for run in runs.values() if run.exclusive and run.state not in FINAL_STATES}
-    assert parked <= active
+    counted = {job_id for job_id, walk in walks_of(driver).items() if walk.counts_active}
+    assert {scope.partition("@")[0] for scope in parked - active} <= counted, "only a walk parks a run for no other"
     held = [run for run in runs.values() if run.waits_for is WaitsFor.RESUME]
     assert all(run.parked and is_tick(run) and not run.retries for run in held), "a pause holds only waiting ticks"
     assert all(run.reason is None for run in runs.values() if run.parked), "a reason is for a run that has ended"

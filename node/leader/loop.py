@@ -1,9 +1,9 @@
-"""The leader's loop: the coordinator, the repair scan, timed resumes, group timers and the version check."""
+"""The leader's loop: the coordinator, the repair scan, timed resumes, walks, group timers and the version check."""
 
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterable
-from itertools import filterfalse
+from itertools import filterfalse, islice
 
 from node.base.context import NodeContext, NodePart
 from node.base.proposals import commit
@@ -16,6 +16,7 @@ from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Lease, LogStatus, Role
 from statemachine.cluster.upgrades import newest_versions
 from statemachine.model import cluster_version
+from statemachine.model.limits import WALKED_JOBS_MAX
 from statemachine.model.records import Session
 from statemachine.protocol.commands import (
     HEALTHY,
@@ -32,6 +33,7 @@ from statemachine.protocol.commands import (
     SessionReply,
     SuspectSession,
     WakeGroups,
+    WalkRuns,
 )
 from statemachine.queries.read_view import ReadView
 from statemachine.repair.defects import subject_of
@@ -68,7 +70,7 @@ class LeaderLoop(NodePart):
         self._term: int | None = None
         self._version_check_s = float("-inf")
         self._raise_by_s: float | None = None
-        self._is_waking_groups = self._is_revoking = False
+        self._is_waking_groups = self._is_walking = self._is_revoking = False
         self._tasks = Tasks()
         self._wakeup = Wakeup()
 
@@ -118,6 +120,9 @@ class LeaderLoop(NodePart):
             repair = self._repairer.step(now_s, now_ms, view) if is_new else None
             if self._pause_ends.is_due(view, now_ms):
                 self._tasks.spawn(self._pause_ends.resume_all())
+            if not self._is_walking and any(view.walked_jobs()):
+                self._is_walking = True
+                self._tasks.spawn(self._walk_runs())
             if now_s >= self._version_check_s:
                 self._version_check_s = now_s + VERSION_CHECK_EVERY_S
                 self._check_version(now_s, now_ms, view, status.members)
@@ -150,6 +155,22 @@ class LeaderLoop(NodePart):
                 break
             await asyncio.sleep(wait_s if wait_s > 0 else WAKE_GROUPS_EVERY_S)
         self._is_waking_groups = False
+
+    async def _walk_runs(self) -> None:
+        """Propose one step after another until every walk has ended. The changed jobs take turns."""
+        after = ""
+        while self._log.status.role is Role.LEADER:
+            with self._reader.read_view() as view:
+                job_ids = tuple(islice(view.walked_jobs(after), WALKED_JOBS_MAX))
+            if job_ids:
+                command = WalkRuns(now_ms=self._clock.wall_ms(), job_ids=job_ids)
+                reply = await self._commit(command, "visit the runs of changed jobs")
+                if reply is None or reply.code != "ok":
+                    break
+            elif not after:
+                break
+            after = job_ids[-1] if job_ids else ""
+        self._is_walking = False
 
     def _check_version(self, now_s: float, now_ms: int, view: ReadView, members: tuple[str, ...]) -> None:
         """Raise the cluster version if all replicas support a newer one. Stateless workers can only delay that."""

@@ -42,7 +42,8 @@ class _Cursor:
 def _cursors() -> list[_Cursor]:
     by_time: tuple[RepairTable, ...] = ("timers", "deadlines", "due")
     others: tuple[RepairTable, ...] = (
-        *("stops", "claims", "parked", "active_by_job", "backfill_runs", "ended_sessions", "jobs"),
+        *("stops", "claims", "parked", "active_by_job", "backfill_runs", "unfinished_runs"),
+        *("ended_sessions", "jobs"),
     )
     overdue = [_Cursor(place, only_overdue=True) for place in by_time]
     return [*overdue, *(_Cursor(place) for place in (*by_time, *others)), _Cursor("runs", RUNS_MAX)]

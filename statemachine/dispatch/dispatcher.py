@@ -9,7 +9,6 @@ session has capacity blocks only its own team's runs with the same need. See "Di
 from collections.abc import Iterable, Iterator, Set
 from functools import partial
 from heapq import heapify, heappop, heappush
-from itertools import chain, islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -21,8 +20,8 @@ from statemachine.dispatch.reroute import choose_reachable, note_claim
 from statemachine.dispatch.unavailable import end_if_unmatched
 from statemachine.dispatch.worker_ring import available_pools
 from statemachine.model.aging import aged_class
-from statemachine.model.limits import DISPATCH_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
-from statemachine.model.records import Run, RunKind, RunState, Session
+from statemachine.model.limits import DISPATCH_MAX, SLOW_SHARE
+from statemachine.model.records import Run, RunKind, Session
 from statemachine.model.transitions import Transition
 from statemachine.model.workers import WorkerPool
 from statemachine.protocol.events import RunClaimed
@@ -46,6 +45,7 @@ from statemachine.store.keys import (
 )
 from statemachine.store.sessions import NodeState
 from statemachine.successes import previous_success_ms
+lazy from statemachine.upgrade.version_7 import run_scans
 
 _DUE, _AHEAD, _STALE = range(3)
 """Lane categories in dispatch order: the first run is due, is in the future, or was queued before node tags changed."""
@@ -58,7 +58,7 @@ def dispatch(ctx: ApplyContext) -> None:
         destinations.release_runs(ctx)
     if ctx.groups.has_any:
         groups.revisit_changed_jobs(ctx)
-    may_supersede_tasks = ctx.redefined and ctx.transaction.count(ctx.tables.task_queue)
+    may_supersede_tasks = ctx.version < 8 and ctx.redefined and ctx.transaction.count(ctx.tables.task_queue)
     if not (ctx.waiting or ctx.groups.has_any or may_supersede_tasks) or ctx.scheduling.pause is not None:
         return
     nodes = {node: node_state for node, node_state in ctx.nodes.items() if takes_claims(ctx, node_state)}
@@ -125,7 +125,8 @@ class _Dispatcher:
         self._has_discarded = False
 
     def run(self) -> None:
-        self._supersede_redefined()
+        if self._ctx.version < 8:
+            self._runs_left -= run_scans.supersede_redefined(self._ctx)
         scans: dict[bytes, Iterator[list[bytes]]] = {}
         for key in self._scan.needs():
             capacity = self._capacity_for(key)
@@ -158,19 +159,6 @@ class _Dispatcher:
     def _can_continue(self, need: bytes) -> bool:
         capacity = self._capacities.get(need)
         return self._scan.budget > 0 and self._runs_left > 0 and (capacity is None or capacity.has_free(ahead=False))
-
-    def _supersede_redefined(self) -> None:
-        """Supersede the newest waiting runs of just-changed jobs, because the queue scan may never reach them."""
-        ctx = self._ctx
-        job_ids = (job_id for job_id in sorted(ctx.redefined) if not ctx.is_quarantined(job_id))
-        run_ids = chain.from_iterable(_recent_run_ids(ctx, job_id) for job_id in job_ids)
-        for run_id in ctx.each(list(islice(run_ids, DISPATCH_MAX // 2))):
-            run = self._ctx.listed_run(run_id)
-            if run.state is RunState.QUEUED and not run.parked and is_superseded(ctx, run):
-                if self._runs_left <= DISPATCH_MAX // 2:
-                    continue
-                self._runs_left -= 1 + ctx.extra_weight(run)
-                supersede(ctx, run)
 
     # Finding candidates
 
@@ -347,18 +335,6 @@ class _Dispatcher:
         team.heads = [head for head in team.heads if head.prefix != prefix]
         team.heads.append(self._head(key, prefix, need, self._capacity_for(key)))
         heapify(team.heads)
-
-
-def _recent_run_ids(ctx: ApplyContext, job_id: str) -> Iterator[str]:
-    """Yield a job's newest runs, and its older ones while they are queued, so that they change lanes together."""
-    for scheduled in (True, False):
-        others = 0
-        for _, run_id, _ in ctx.rows(job_id).newest(scheduled=scheduled):
-            if (run := ctx.run(run_id)) is not None:
-                yield run.run_id
-            others += run is None or run.state is not RunState.QUEUED or run.parked or not is_superseded(ctx, run)
-            if others == REDEFINED_ROWS_MAX:
-                break
 
 
 def skip_if_obsolete(ctx: ApplyContext, run: Run) -> bool:

@@ -405,6 +405,7 @@ def _prune(ctx: ApplyContext, item: PruneItem) -> list[Run]:
             ctx.transaction.delete(key, db=ctx.tables.job_archive)
         unindex_deleted(ctx.transaction, ctx.tables, job)
         ctx.rows(job.job_id).forget_job()
+        ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.run_marks)
         ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.expired_ticks)
         ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.notification_failures)
     return pruned

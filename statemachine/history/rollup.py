@@ -25,7 +25,7 @@ from statemachine.history.task_results import (
 from statemachine.jobs.post_run import run_post_run_actions
 from statemachine.model.health import health_of, is_failure, job_error_of, lateness_after
 from statemachine.model.job_spec import Notify, NotifyEvent
-from statemachine.model.limits import ROLLUP_BACKLOG_MAX, ROLLUP_MAX
+from statemachine.model.limits import RECENT_RUNS_MAX, ROLLUP_BACKLOG_MAX, ROLLUP_MAX
 from statemachine.model.records import (
     UNAVAILABLE,
     Attempt,
@@ -54,6 +54,7 @@ from statemachine.store.job_health import (
 from statemachine.store.keys import U64, due_ms_of, job_id_of, node_run_id, prefixes_in
 from statemachine.store.rollup_queue import backlog_of, pop_entries
 from statemachine.store.schedule_cursor import last_version
+from statemachine.store.unfinished import advance_mark
 
 _NO_STATS = JobStats()
 
@@ -78,11 +79,20 @@ def roll_up(ctx: ApplyContext, limit: int) -> None:
         else:
             by_team[job.team] += own
             stats = _roll_up_job(ctx, job, before, own)
+            if ctx.version >= 8 and _may_have_many_recent_runs(job, before, stats):
+                advance_mark(ctx, job)
             health.add(job_id, before, stats, own)
             rows.append((key, encode(stats)))
     ctx.transaction.put_all(rows, db=ctx.tables.job_stats)
     health.finish()
     record_activity(ctx, by_team)
+
+
+def _may_have_many_recent_runs(job: Job, before: JobStats, stats: JobStats) -> bool:
+    """Return True for every RECENT_RUNS_MAX finished runs, or always for node runs, which no statistics count."""
+    was = before.succeeded + before.dead + before.cancelled + before.skipped
+    now = stats.succeeded + stats.dead + stats.cancelled + stats.skipped
+    return job.all_nodes or was // RECENT_RUNS_MAX != now // RECENT_RUNS_MAX
 
 
 def roll_up_excess(ctx: ApplyContext) -> None:

@@ -14,7 +14,6 @@ from statemachine.protocol.commands import DeleteJob, JobReply
 from statemachine.protocol.events import JobDeleted
 from statemachine.recovery.quarantine import clear_quarantine
 from statemachine.runs.max_runs import delete_budget, start_budget
-from statemachine.runs.release import skip_timed_runs
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.deleted_names import index_deleted, unindex_deleted
 from statemachine.store.errors import best_effort
@@ -24,7 +23,9 @@ from statemachine.store.schedule_cursor import (
     first_unrecorded,
 )
 from statemachine.store.shelves import set_deleted
+from statemachine.store.walks import queue_walk, start_walk
 from statemachine.successes import forget_successes
+lazy from statemachine.upgrade.version_7 import run_scans
 
 
 def delete_rejection(ctx: ApplyContext, command: DeleteJob) -> JobReply | None:
@@ -44,13 +45,17 @@ def delete_job(ctx: ApplyContext, command: DeleteJob) -> JobReply:
     job = ctx.job(command.job_id)
     assert job is not None
     remove_job(ctx, job, is_completed=False)
-    if job.quarantine is None:
-        skip_timed_runs(ctx, job)
+    if ctx.version < 8:
+        run_scans.skip_timed_runs(ctx, job)
+    elif job.quarantine is None:
+        start_walk(ctx, job, group=None)
+    else:
+        queue_walk(ctx, job, group=None)  # Its runs may be damaged, which must not fail this command.
     return JobReply(job_id=job.job_id, version=job.version)
 
 
 def remove_job(ctx: ApplyContext, job: Job, *, is_completed: bool) -> None:
-    """Delete a live job, and supersede its unstarted runs."""
+    """Delete a live job, and supersede its parked runs."""
     if job.quarantine is None:
         clear_next_due(ctx, job)
     with best_effort():  # The rows of a quarantined job may be damaged.

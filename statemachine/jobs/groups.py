@@ -4,14 +4,12 @@ from msgspec.structs import asdict, replace
 
 from statemachine.model.fields import limit_errors
 from statemachine.model.groups import GROUP_NAME_RULE, Group, is_group_name
-from statemachine.model.limits import GROUPS_MAX, OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, TEAM_GROUPS_MAX
-from statemachine.model.records import GroupTurn, Job, RunState
+from statemachine.model.limits import GROUPS_MAX, TEAM_GROUPS_MAX
+from statemachine.model.records import Job
 from statemachine.protocol.commands import DeleteGroup, GroupReply, PutGroup
-from statemachine.runs.groups import index_turn
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import group_key, team_prefix
-from statemachine.store.schedule_cursor import is_over_budget, newest_runs
 from statemachine.store.tables import Tables
 
 
@@ -50,15 +48,6 @@ def delete_group(ctx: ApplyContext, command: DeleteGroup) -> GroupReply:
         return GroupReply(code="group_in_use", detail=job_id)
     ctx.groups.delete(key)
     return GroupReply(version=group.version)
-
-
-def count_attempts_in_group(ctx: ApplyContext, job: Job) -> None:
-    """Count the job's attempts in the group that it has joined. An attempt in another group keeps its place there."""
-    for run in newest_runs(ctx, job, OVERLAP_SCAN_MIN if is_over_budget(ctx, job.team) else OVERLAP_SCAN_MAX):
-        if run.state in (RunState.CLAIMED, RunState.RUNNING) and run.turn is None and run.fan_out is None:
-            turn = GroupTurn(group=str(job.group), job_version=job.version, ready_ms=run.release_ms)
-            ctx.put_run(counted := replace(run, turn=turn))
-            index_turn(ctx, counted, 1)
 
 
 def has_unknown_group(transaction: Transaction, tables: Tables, job: Job) -> bool:

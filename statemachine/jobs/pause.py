@@ -21,6 +21,7 @@ from statemachine.store.interruptions import with_interruption
 from statemachine.store.job_health import reindex_health
 from statemachine.store.job_rows import pack_row
 from statemachine.store.schedule_cursor import clear_next_due, next_tick, notify_bucket_owner, set_next_due
+from statemachine.store.walks import start_walk
 
 
 def pause_job(ctx: ApplyContext, command: PauseJob) -> JobReply:
@@ -150,6 +151,7 @@ def put_next_version(ctx: ApplyContext, job: Job, change: JobChange, by: str | N
     if changed.paused_ms is not None:
         index_pause(ctx, changed)
     reindex_health(ctx, job, changed)
+    start_walk(ctx, changed)
     ctx.emit(EVERY_NODE, JobUpdated(job_id=job.job_id, version=changed.version))
     return changed
 

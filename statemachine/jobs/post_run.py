@@ -4,29 +4,20 @@ They run during the rollup, a second or two after a run ends. The completion che
 a change leaves a job without further ticks, and when the last run of a group leaves the dead list.
 """
 
-from itertools import chain, islice
-
 from msgspec.structs import replace
 
 from statemachine.dead.index import groups_prefix
-from statemachine.dead.redrives import redriven_run_ids
 from statemachine.jobs.completed import record_completion
-from statemachine.jobs.delete import remove_idle_job, remove_job
+from statemachine.jobs.delete import remove_idle_job
 from statemachine.jobs.pause import pause
 from statemachine.model.health import AUTOMATIC_PAUSE
-from statemachine.model.limits import COMPLETED_SCAN_MAX, FEW_RUNS
-from statemachine.model.records import FINAL_STATES, Job, JobStats
+from statemachine.model.records import Job, JobStats
 from statemachine.runs.ticks.creation import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import job_backfill_key
-from statemachine.store.schedule_cursor import (
-    first_unrecorded,
-    is_over_budget,
-    load_runs,
-    newest_runs,
-    next_tick,
-    request_completion_check,
-)
+from statemachine.store.schedule_cursor import first_unrecorded, next_tick, request_completion_check
+from statemachine.store.unfinished import is_idle
+lazy from statemachine.upgrade.version_7 import run_scans
 
 
 def run_post_run_actions(ctx: ApplyContext, job: Job, stats: JobStats) -> JobStats:
@@ -47,12 +38,13 @@ def maybe_remove(ctx: ApplyContext, job: Job) -> bool:
     """
     if job.after_completion != "delete" or not _has_ended(ctx, job):
         return False
-    is_idle = _is_idle(ctx, job)
-    if not is_idle and not _has_finished_newest_runs(ctx, job):
+    if ctx.version < 8:
+        return run_scans.remove_if_finished(ctx, job)
+    if not _has_finished_all_runs(ctx, job):
         return False
     if not _has_listed_runs(ctx, job):
         record_completion(ctx, job)
-        (remove_idle_job if is_idle else remove_job)(ctx, job, is_completed=True)
+        remove_idle_job(ctx, job, is_completed=True)
     return True
 
 
@@ -60,7 +52,7 @@ def _is_dismissed(ctx: ApplyContext, job: Job) -> bool:
     """Return whether the job has finished and left the dead list, so that no success will end its failure."""
     if _has_listed_runs(ctx, job) or first_unrecorded(ctx.transaction, ctx.tables, job) is not None:
         return False
-    return not _is_backfilled(ctx, job) and _has_finished_newest_runs(ctx, job)
+    return not _is_backfilled(ctx, job) and _has_finished_all_runs(ctx, job)
 
 
 def _has_listed_runs(ctx: ApplyContext, job: Job) -> bool:
@@ -97,23 +89,12 @@ def _has_ended(ctx: ApplyContext, job: Job) -> bool:
     return next_tick(ctx.transaction, ctx.tables, job) is None and not _is_backfilled(ctx, job)
 
 
-def _is_idle(ctx: ApplyContext, job: Job) -> bool:
-    """Return whether the job has fewer than FEW_RUNS runs, all finished, as a one-off job has after its run."""
-    run_ids = list(islice(ctx.rows(job.job_id).run_ids(), FEW_RUNS))
-    if len(run_ids) == FEW_RUNS or is_over_budget(ctx, job.team):
-        return False
-    runs = load_runs(ctx, job, run_ids)
-    return all(run.state in FINAL_STATES for run in runs)
-
-
-def _has_finished_newest_runs(ctx: ApplyContext, job: Job) -> bool:
-    if is_over_budget(ctx, job.team):
+def _has_finished_all_runs(ctx: ApplyContext, job: Job) -> bool:
+    if ctx.version < 8:
+        return run_scans.has_finished_newest_runs(ctx, job)
+    if (answer := is_idle(ctx, job)) is None:
         request_completion_check(ctx, job.job_id)
-        return False
-    # A redriven run may be older than the newest ones.
-    redriven = redriven_run_ids(ctx.transaction, ctx.tables, job.job_id, COMPLETED_SCAN_MAX)
-    runs = chain(newest_runs(ctx, job, COMPLETED_SCAN_MAX), load_runs(ctx, job, redriven))
-    return all(run.state in FINAL_STATES for run in runs)
+    return bool(answer)
 
 
 def _is_backfilled(ctx: ApplyContext, job: Job) -> bool:

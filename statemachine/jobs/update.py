@@ -1,9 +1,10 @@
 """Replace a job with its next version. See "Job changes" in DESIGN.md."""
 
+from typing import Any
+
 import msgspec
 
 from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs
-from statemachine.jobs.groups import count_attempts_in_group
 from statemachine.jobs.indexes import index_jobs, job_id_by_name, unindex_job
 from statemachine.jobs.moves import leave_old_time, may_have_started, succession
 from statemachine.jobs.skips import record_moved_tick, revisits_skipped_range
@@ -21,8 +22,6 @@ from statemachine.protocol.commands import JobReply, PutJob
 from statemachine.protocol.events import JobUpdated
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.max_runs import delete_budget
-from statemachine.runs.overlap.admission import mark_active_runs
-from statemachine.runs.release import retry_at_once
 from statemachine.runs.scopes import has_active_runs
 from statemachine.runs.ticks.withdrawals import withdraw_for_edit
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
@@ -34,7 +33,9 @@ from statemachine.store.schedule_cursor import (
     set_next_due,
 )
 from statemachine.store.tables import Tables
+from statemachine.store.walks import start_walk
 from statemachine.successes import forget_successes
+lazy from statemachine.upgrade.version_7 import run_scans
 
 
 def update_rejection(ctx: ApplyContext, command: PutJob) -> JobReply | None:
@@ -155,11 +156,16 @@ def _start_firing(ctx: ApplyContext, job: Job) -> int | None:
 
 
 def _adapt_runs(ctx: ApplyContext, job: Job, before: Job) -> None:
-    """Do what cannot wait until each unfinished run is next visited."""
+    """Start the walk over the job's unfinished runs, with the duties that follow from the edit."""
     leave_old_time(ctx, before, job)
+    if ctx.version < 8:
+        run_scans.adapt_runs(ctx, job, before)
+        return
+    duties: dict[str, Any] = {}
     if has_concurrency_limit(job) and not has_concurrency_limit(before):
-        mark_active_runs(ctx, job)
-    if job.group not in (None, before.group):
-        count_attempts_in_group(ctx, job)
+        duties["counts_active"] = True
+    if job.group != before.group:
+        duties["group"] = job.group
     if (job.whole("target"), job.run_on) != (before.whole("target"), before.run_on):
-        retry_at_once(ctx, job)  # A backoff or Retry-After was for the old ones.
+        duties["retarget_version"] = job.version
+    start_walk(ctx, job, **duties)

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import msgspec
 
-from statemachine.model.cluster_version import OMIT_DEFAULT
+from statemachine.model.cluster_version import OMIT_DEFAULT, since
 from statemachine.model.fields import doc
 from statemachine.model.limits import GROUP_BACKOFF_STEP_MS, GROUP_NAME_LENGTH_MAX, GROUP_WINDOW_MS
 
@@ -61,6 +61,8 @@ class Group(GroupSpec, frozen=True, kw_only=True, omit_defaults=True):
     """When a run last turned out not to need its longer window. The misses before that are forgotten."""
     wake_ms: int | None = None
     """The time of its row in `group_timers`: when the next run can leave its queue."""
+    joining: Annotated[int, since(8)] = 0
+    """Jobs that have joined the group, and whose attempts a walk has yet to count in `running`."""
 
     def backoff_at(self, now_ms: int) -> int:
         """Return the current backoff level. At level n, offers are 2^n ms apart."""
@@ -78,7 +80,8 @@ class Group(GroupSpec, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def is_open(self) -> bool:
         """Whether `paused` and `max_concurrent` allow another claim."""
-        return not self.paused and (self.max_concurrent is None or self.running < self.max_concurrent)
+        has_room = self.max_concurrent is None or (self.running < self.max_concurrent and not self.joining)
+        return has_room and not self.paused
 
     @property
     def interval_us(self) -> int:

@@ -191,12 +191,14 @@ TICKS_AHEAD_MAX = 1_000
 """Records that a job change visits. A job that ticks every second has fewer within BURST_AHEAD_MAX_MS."""
 JOB_VERSIONS_KEPT_MS = 400 * 86_400_000
 """Time for which a replaced version is kept: as long as `keep_days` can keep its runs."""
-OVERLAP_SCAN_MAX = 1000
-"""Newest runs scanned when a job gains a concurrency limit, a group or a new target. Older runs are not affected."""
 HISTORY_READS_MAX = 8192
-"""Runs that one apply may load per team when it searches the history of jobs (store/schedule_cursor.py)."""
-OVERLAP_SCAN_MIN = 32
-"""Replaces OVERLAP_SCAN_MAX for the rest of the apply once a team has used HISTORY_READS_MAX."""
+"""Runs that one apply may load per team to find or walk the unfinished runs of jobs (store/unfinished.py)."""
+READS_PER_CHANGED_RUN = 8
+"""A run that a walk changes counts as this many further ones in HISTORY_READS_MAX."""
+RECENT_RUNS_MAX = 64
+"""Runs after a job's mark at which the mark moves on. The rollup checks it each time that as many have finished."""
+WALKED_JOBS_MAX = 64
+"""Jobs in one WalkRuns."""
 EARLY_RELEASE_SCAN_MAX = 16
 """Newest ticks of a job checked for one that is still scheduled, before a tick is released ahead of time."""
 JOB_CONCURRENT_MAX = 1000
@@ -339,10 +341,6 @@ PRUNE_AFTER_MS = 60_000
 """Minimum retention of a finished run, so that it is rolled up and late reports are still recognized."""
 COMPLETED_JOBS_MAX = 100_000
 """Completed and deleted jobs that are remembered per team."""
-FEW_RUNS = 8
-"""A completed job with fewer runs has all of them checked, so its deletion need not look for runs to supersede."""
-COMPLETED_SCAN_MAX = 1000
-"""Newest scheduled runs, and as many other runs, checked to decide whether a job has completed."""
 KEEP_RUNS_MAX = 10_000
 OUTBOX_MAX = 10_000
 """Pending notifications. Further ones are dropped and counted as failed."""
@@ -389,8 +387,6 @@ SCAN_SEEKS_MAX = 400
 """Seeks in the ready queue after which one apply stops looking for more teams; the next apply resumes there."""
 SCAN_TEAMS_MAX = 16
 """Teams that the dispatcher reads from the ready queue and ranks against each other in one batch."""
-REDEFINED_ROWS_MAX = 32
-"""Number of a job's newest scheduled and other runs that a change or deletion supersedes immediately."""
 IDEMPOTENCY_KEPT_MS = 7 * 24 * 3600 * 1000
 SHORT_KEY_KEPT_MS = 3600 * 1000
 REMEMBERED_RUNS_MAX = 10_000_000

@@ -58,6 +58,7 @@ from statemachine.model.limits import (
     TIME_MS_MAX,
     TIMEOUT_SCALE_MAX,
     TOKEN_ID_LENGTH_MAX,
+    WALKED_JOBS_MAX,
     WORD_LENGTH_MAX,
     WORKER_ID_LENGTH_MAX,
     WORKER_RENEWALS_MAX,
@@ -449,6 +450,13 @@ class DeleteGroup(Command, frozen=True, kw_only=True, tag="delete_group"):
 
 class WakeGroups(Command, frozen=True, kw_only=True, tag="wake_groups"):
     """Cause a dispatch, because a group's timer is due."""
+
+
+@since(8)
+class WalkRuns(Command, frozen=True, kw_only=True, tag="walk_runs"):
+    """Continue the walks over the unfinished runs of these changed jobs. A job without a walk is ignored."""
+
+    job_ids: Annotated[tuple[JobId, ...], Meta(max_length=WALKED_JOBS_MAX)]
 
 
 class GroupReply(Reply, frozen=True, kw_only=True, tag="group"):
@@ -1241,6 +1249,7 @@ RepairTable = Literal[
     "parked",
     "active_by_job",
     "backfill_runs",
+    "unfinished_runs",
     "ended_sessions",
     "due",
     "jobs",
@@ -1252,7 +1261,7 @@ RepairTable = Literal[
 class RepairItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """A row that appears stuck or inconsistent: its table and its key."""
 
-    table: RepairTable
+    table: Annotated[RepairTable, since(8, "unfinished_runs")]
     key: Annotated[bytes, Meta(min_length=1, max_length=REPAIR_KEY_BYTES_MAX)]
 
 
@@ -1318,6 +1327,7 @@ AnyCommand = (
     | DeleteGroup
     | StartBackfill
     | WakeGroups
+    | WalkRuns
     | StepBackfill
     | CancelBackfill
     | RunNow

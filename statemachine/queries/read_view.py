@@ -370,6 +370,11 @@ class ReadView(TableReader):
         rows = self._transaction.rows(b"", db=self._tables.group_timers)
         return next((U64.unpack_from(key)[0] for key, _ in rows), None)
 
+    def walked_jobs(self, after: str = "") -> Iterator[str]:
+        """Yield the IDs after `after` of the changed jobs whose walk has not ended, in order."""
+        for key, _ in self._transaction.rows(b"", after.encode() + b"\0", db=self._tables.walks):
+            yield key.decode()
+
     def idempotency_entry(self, team: str, key: str) -> IdempotencyEntry | None:
         """Return the record of a team's idempotency key. It may be older than IDEMPOTENCY_KEPT_MS."""
         return read_idempotency_entry(self._transaction, self._tables, team, key)

@@ -6,7 +6,7 @@ other unfinished runs end `dead` when a batch operation reaches them, and can be
 
 from msgspec.structs import replace
 
-from statemachine.model.records import Job, Quarantine
+from statemachine.model.records import Job, Quarantine, has_concurrency_limit
 from statemachine.protocol.commands import JobReply, PlainReply, ReleaseQuarantine, ReportStall
 from statemachine.runs.overlap.promotion import abort_parked
 from statemachine.store.apply_context import ApplyContext
@@ -16,6 +16,7 @@ from statemachine.store.interruptions import with_interruption
 from statemachine.store.job_health import reindex_health
 from statemachine.store.keys import job_id_of
 from statemachine.store.schedule_cursor import next_tick, notify_bucket_owner, set_next_due
+from statemachine.store.walks import start_walk
 
 
 def quarantine_job(ctx: ApplyContext, job_id: str, reason: str) -> bool:
@@ -64,6 +65,7 @@ def release_quarantine(ctx: ApplyContext, command: ReleaseQuarantine) -> JobRepl
         quarantined, job = job, replace(clear_quarantine(ctx, job), interruptions=past)
         ctx.put_job(job)
         reindex_health(ctx, quarantined, job)
+        start_walk(ctx, job, counts_active=has_concurrency_limit(job), group=job.group)  # One may have been cut short.
         due_ms = next_tick(ctx.transaction, ctx.tables, job)
         if due_ms is not None:
             set_next_due(ctx, job, due_ms)

@@ -4,7 +4,7 @@ The leader's scan and the Repair command (handler.py) share these checks. They u
 time, and long thresholds, so the normal path always acts first. See "Deadlines and repair" in DESIGN.md.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -30,6 +30,7 @@ from statemachine.protocol.codec import decode_job, decoder_of
 from statemachine.protocol.commands import RepairTable
 from statemachine.repair.lost_waits import has_lost_wait
 from statemachine.runs.lifecycle import RUN_ID_AT, deadline_ms, rows_of, timer_ms
+from statemachine.runs.scopes import is_being_counted
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.due_keys import tick_key
 from statemachine.store.errors import is_local_error
@@ -47,6 +48,7 @@ from statemachine.store.keys import (
 )
 from statemachine.store.schedule_cursor import next_tick, tick_row
 from statemachine.store.shelves import job_key, without_shelf
+from statemachine.store.unfinished import is_behind_mark, unfinished_key
 
 
 class Defect(StrEnum):
@@ -67,6 +69,13 @@ def has_row(ctx: ApplyContext, table: str, key: bytes) -> bool:
     if table == "waiting":
         return ctx.waiting.holds(key)
     return ctx.transaction.get(key, db=getattr(ctx.tables, table)) is not None
+
+
+def expected_rows(ctx: ApplyContext, run: Run) -> Iterator[tuple[str, bytes, bytes]]:
+    """Yield the (table, key, value) of each index row that the run should have."""
+    yield from rows_of(run)
+    if run.state not in FINAL_STATES and is_behind_mark(ctx, run):
+        yield "unfinished_runs", unfinished_key(run), b""
 
 
 def _is_past(ctx: ApplyContext, at_ms: int, threshold_ms: int) -> bool:
@@ -104,7 +113,7 @@ def _check_run_index(ctx: ApplyContext, table: str, key: bytes) -> Defect | None
     run = ctx.run(RUN_ID_AT[table](key))
     if run is not None and has_lost_wait(run):
         return Defect.MISSING
-    if run is None or not any((table, key) == (other, row_key) for other, row_key, _ in rows_of(run)):
+    if run is None or not any((table, key) == (other, row_key) for other, row_key, _ in expected_rows(ctx, run)):
         return Defect.STRAY
     return _OVERDUE[table](ctx, run) if table in _OVERDUE else None
 
@@ -156,7 +165,7 @@ def _needlessly_parked(ctx: ApplyContext, run: Run) -> Defect | None:
         job = _job(ctx, run.job_id)
         return Defect.PARKED if job is None or job.paused_ms is None else None
     is_blocked = ctx.transaction.has_prefix(parked_prefix(overlap_scope(run)), db=ctx.tables.active_by_job)
-    return None if is_blocked else Defect.PARKED
+    return None if is_blocked or is_being_counted(ctx, run.job_id) else Defect.PARKED
 
 
 _OVERDUE: dict[str, Callable[[ApplyContext, Run], Defect | None]] = {
@@ -211,7 +220,7 @@ def _check_run(ctx: ApplyContext, key: bytes) -> Defect | None:
     run = ctx.run(key.decode())
     if run is not None and has_lost_wait(run):
         return Defect.MISSING
-    rows = () if run is None else rows_of(run)
+    rows = () if run is None else expected_rows(ctx, run)
     return None if all(has_row(ctx, table, row_key) for table, row_key, _ in rows) else Defect.MISSING
 
 

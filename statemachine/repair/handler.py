@@ -10,17 +10,17 @@ from statemachine.cluster.sessions import reap
 from statemachine.model.records import BucketOwner, Run
 from statemachine.protocol.commands import HEALTHY, Repair, RepairItem, RepairReply
 from statemachine.protocol.events import BucketsMoved, StopRequested
-from statemachine.repair.defects import Defect, find_defect, has_row, subject_of
+from statemachine.repair.defects import Defect, expected_rows, find_defect, has_row, subject_of
 from statemachine.repair.lost_waits import has_lost_wait, with_inferred_wait
 from statemachine.runs.attempts.losses import revoke_claim
 from statemachine.runs.attempts.reports import expire_lease
 from statemachine.runs.deadlines import enforce
-from statemachine.runs.lifecycle import count_detached, hold, is_held, rows_of
+from statemachine.runs.lifecycle import count_detached, hold, is_held
 from statemachine.runs.overlap.promotion import promote_freed
 from statemachine.runs.release import release_run
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import bucket_of, overlap_scope, session_prefix, split_due_key, split_session_key
-from statemachine.store.schedule_cursor import next_tick, notify_bucket_owner, set_next_due
+from statemachine.store.schedule_cursor import next_tick, notify_bucket_owner, request_completion_check, set_next_due
 
 
 def repair(ctx: ApplyContext, command: Repair) -> RepairReply:
@@ -90,10 +90,12 @@ def _reassign_bucket(ctx: ApplyContext, item: RepairItem) -> bool:
 
 
 def _remove(ctx: ApplyContext, item: RepairItem) -> None:
-    """Delete an orphaned index row, which may have blocked parked runs."""
+    """Delete an orphaned index row, which may have blocked parked runs or kept a completed job."""
     ctx.transaction.delete(item.key, db=getattr(ctx.tables, item.table))
     if item.table in ("active_by_job", "parked"):
         ctx.freed.add(item.key.partition(b"\0")[0].decode())
+    elif item.table == "unfinished_runs":
+        request_completion_check(ctx, item.key.partition(b"\0")[0].decode())
 
 
 def _reindex_job(ctx: ApplyContext, job_id: str) -> None:
@@ -108,7 +110,7 @@ def _reindex_job(ctx: ApplyContext, job_id: str) -> None:
 def _reindex_run(ctx: ApplyContext, run: Run) -> None:
     if has_lost_wait(run):
         ctx.put_run(run := with_inferred_wait(ctx, run))
-    for table, key, value in rows_of(run):
+    for table, key, value in expected_rows(ctx, run):
         if table == "waiting":
             if not ctx.waiting.holds(key):
                 ctx.waiting.restore(key, run.priority)

@@ -15,6 +15,7 @@ from statemachine.runs.node_runs import count_node_run
 from statemachine.store.apply_context import WATCHERS, ApplyContext
 from statemachine.store.errors import best_effort
 from statemachine.store.keys import dead_key
+from statemachine.store.unfinished import note_ended
 
 QUARANTINED = "quarantined"
 """Reply code of a rejected command, and the reason of an aborted run."""
@@ -60,6 +61,7 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
 
 
 def _remove_index_rows(ctx: ApplyContext, run: Run) -> None:
+    note_ended(ctx, run)
     if run.turn is not None:
         index_turn(ctx, run, -1)
     if run.destination_wait is not None:

@@ -1,7 +1,4 @@
-"""Give a waiting run the definition of its job's current version.
-
-Runs can lose their order if more than DISPATCH_MAX / 2 in the ready queue change their lane at once.
-"""
+"""Give a waiting run the definition of its job's current version."""
 
 from itertools import islice
 from operator import attrgetter

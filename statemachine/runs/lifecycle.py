@@ -51,6 +51,7 @@ from statemachine.store.run_filters import unindex_state
 from statemachine.store.schedule_cursor import notify_bucket_owner
 from statemachine.store.sessions import WorkerState
 from statemachine.store.tasks import QueueRow, is_task_run, task_key_of, task_queue_key
+from statemachine.store.unfinished import note_ended, note_opened
 from statemachine.successes import record_success
 
 UNCLAIMED: dict[str, Any] = {
@@ -92,6 +93,8 @@ def create(ctx: ApplyContext, run: Run) -> Run:
         _set_deadline(ctx, run, None, deadline_ms(run))
     if run.state is RunState.SKIPPED:
         record_creation(ctx, run)
+    else:
+        note_opened(ctx, run)
     if run.kind is RunKind.NODE:
         count_node_run(ctx, None, run)
     ctx.put_changed_run(run)
@@ -408,6 +411,7 @@ def _leave(ctx: ApplyContext, run: Run) -> None:
 def _reopen(ctx: ApplyContext, run: Run) -> None:
     """Take a dead or skipped run out of the indexes of finished runs."""
     assert run.state in FINAL_STATES, "an unfinished run must wait for something"
+    note_opened(ctx, run)
     if run.state is RunState.DEAD:
         found = ctx.transaction.delete(dead_key(run.team, run.run_id), db=ctx.tables.dead_runs)
         assert found, "a dead run must be in dead_runs"
@@ -439,6 +443,7 @@ def hold(ctx: ApplyContext, run: Run, change: int) -> None:
 
 
 def _end(ctx: ApplyContext, run: Run) -> None:
+    note_ended(ctx, run)
     deactivate(ctx, run)
     if run.previous_success_ms is not None and run.state is RunState.SUCCEEDED:
         record_success(ctx, run)
@@ -531,5 +536,6 @@ RUN_ID_AT: dict[str, Callable[[bytes], str]] = {
     "task_queue": lambda key: QueueRow.of(key).run_id,
     "active_by_job": _after_name,
     "backfill_runs": _after_name,
+    "unfinished_runs": _after_name,
 }
 """For each run index, the function that extracts the run id from a key."""

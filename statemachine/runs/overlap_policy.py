@@ -34,6 +34,8 @@ class Unfinished(NamedTuple):
     """True if an active run is catching up."""
     will_catch_up: bool = False
     """True if a parked run is."""
+    is_partial: bool = False
+    """True while a walk is still counting the active runs, so that there may be more."""
 
 
 def decide(run: DueRun, others: Unfinished) -> Verdict:
@@ -59,6 +61,8 @@ def decide(run: DueRun, others: Unfinished) -> Verdict:
 
 def has_room(run: DueRun, others: Unfinished) -> bool:
     """Return whether the active runs leave room for a run whose turn it is."""
+    if others.is_partial and (run.is_catching_up or run.limit is not None):
+        return False
     if run.is_catching_up:
         return others.active == 0
     if others.is_catching_up and not run.may_overtake:

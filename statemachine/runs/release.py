@@ -4,7 +4,7 @@ import re
 
 from statemachine.access.grants import missing_grant
 from statemachine.access.idempotency import find_idempotency_entry, store_idempotency_entry
-from statemachine.model.limits import CLOCK_SKEW_MAX_MS, OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import IdempotencyEntry, Job, Run, RunKind, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import Deadline, PlainReply, Release, Reply, RunNow, RunReply
@@ -18,7 +18,6 @@ from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.job_health import watch_overdue
 from statemachine.store.keys import NONCE_PATTERN, RunKey, run_id_of
-from statemachine.store.schedule_cursor import is_over_budget, newest_runs
 
 _NONCE = re.compile(NONCE_PATTERN, re.ASCII)
 
@@ -48,24 +47,6 @@ def release_run(ctx: ApplyContext, run: Run) -> None:
         _retry(ctx, run)
     else:
         apply_overlap_policy(ctx, run)
-
-
-def retry_at_once(ctx: ApplyContext, job: Job) -> None:
-    """End the backoff of the job's newest runs."""
-    for run in _recent_runs(ctx, job, RunState.RETRYING):
-        _retry(ctx, run)
-
-
-def skip_timed_runs(ctx: ApplyContext, job: Job) -> None:
-    """Skip the newest runs of a deleted job that wait for a release or a retry, which may be hours away."""
-    for run in _recent_runs(ctx, job, RunState.SCHEDULED, RunState.RETRYING):
-        supersede(ctx, run)
-
-
-def _recent_runs(ctx: ApplyContext, job: Job, *states: RunState) -> list[Run]:
-    """Return the job's newest runs in `states`, oldest first. No index lists the timers of a job."""
-    limit = OVERLAP_SCAN_MIN if is_over_budget(ctx, job.team) else OVERLAP_SCAN_MAX
-    return [run for run in newest_runs(ctx, job, limit) if run.state in states][::-1]
 
 
 def deadline(ctx: ApplyContext, command: Deadline) -> Reply:

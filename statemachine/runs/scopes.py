@@ -4,13 +4,14 @@ from collections.abc import Iterator
 from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
-from statemachine.model.limits import PARKED_MAX
+from statemachine.model.limits import JOB_CONCURRENT_MAX, PARKED_MAX
 from statemachine.runs.lifecycle import CATCHING_UP, RUN_ID_AT
 from statemachine.runs.overlap_policy import Unfinished
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import AFTER_SEPARATOR, SEPARATOR, node_scopes_prefix, parked_prefix, scope_prefixes
 from statemachine.store.tables import Tables
+from statemachine.store.walks import is_counting
 
 PARKED_SCAN_MAX = 2 * PARKED_MAX
 """The number of parked runs that one run may visit. An edit that adds a limit parks any number of waiting runs."""
@@ -43,21 +44,33 @@ class Blockers(NamedTuple):
 
 
 def read_blockers(ctx: ApplyContext, scope: str) -> Blockers:
-    active = dict(_rows(ctx, ctx.tables.active_by_job, parked_prefix(scope)))
+    active = dict(_active_rows(ctx, scope))
     parked = dict(islice(_rows(ctx, ctx.tables.parked, parked_prefix(scope)), PARKED_SCAN_MAX))
     counts = Unfinished(
         active=len(active),
         parked=len(parked),
         is_catching_up=CATCHING_UP in active.values(),
         will_catch_up=CATCHING_UP in parked.values(),
+        is_partial=is_being_counted(ctx, scope),
     )
     return Blockers(counts, list(active), next(map(RUN_ID_AT["parked"], parked), None))
 
 
 def count_active(ctx: ApplyContext, scope: str) -> Unfinished:
     """Count only the active runs, which is enough to promote a parked one."""
-    values = [value for _, value in _rows(ctx, ctx.tables.active_by_job, parked_prefix(scope))]
-    return Unfinished(active=len(values), is_catching_up=CATCHING_UP in values)
+    values = [value for _, value in _active_rows(ctx, scope)]
+    return Unfinished(active=len(values), is_catching_up=CATCHING_UP in values, is_partial=is_being_counted(ctx, scope))
+
+
+def is_being_counted(ctx: ApplyContext, scope: str) -> bool:
+    """Return whether a walk may yet find further active runs in the scope."""
+    return is_counting(ctx.transaction, ctx.tables, job_id_of_scope(scope))
+
+
+def _active_rows(ctx: ApplyContext, scope: str) -> Iterator[tuple[bytes, bytes]]:
+    """Yield enough active runs to exceed any limit. A job that gains a limit may have any number of retries."""
+    rows = _rows(ctx, ctx.tables.active_by_job, parked_prefix(scope))
+    return rows if ctx.version < 8 else islice(rows, 2 * JOB_CONCURRENT_MAX)
 
 
 def active_ids(ctx: ApplyContext, scope: str) -> Iterator[str]:
@@ -85,7 +98,9 @@ def parked_keys_of_job(ctx: ApplyContext, job_id: str) -> Iterator[bytes]:
 
 
 def has_active_runs(transaction: Transaction, tables: Tables, job_id: str) -> bool:
-    """Return whether a run counts towards the job's concurrency limit, in any scope."""
+    """Return whether a run counts towards the job's concurrency limit in any scope, or a walk may find one."""
+    if is_counting(transaction, tables, job_id):
+        return True
     return any(transaction.has_prefix(prefix, db=tables.active_by_job) for prefix in scope_prefixes(job_id))
 
 

@@ -4,7 +4,9 @@ Every run touches sessions, counters and buckets, so these are decoded and writt
 outlive the apply, so an aborted transaction leaves no state in memory.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
 from typing import Any, NamedTuple
 
 import msgspec
@@ -128,8 +130,8 @@ class ApplyContext:
         """Jobs that were changed or deleted; their waiting runs may be superseded."""
         self.returned_by: dict[str, str | None] = {}
         """The node that withdrew each run, probably because it had no slot. Dispatch tries the others first."""
-        self.history_reads: dict[str, int] = {}
-        """Runs loaded to search job histories, by team (schedule_cursor.py)."""
+        self.new_walks: set[str] = set()
+        """Jobs that the current command has changed, and whose walks have yet to take their first step (walks.py)."""
         self._bulk_runs: dict[str, int] = {}
         self._stopping: dict[str, bool] = {}
         self._jobs: dict[str, Job | None] = {}
@@ -164,6 +166,11 @@ class ApplyContext:
         return bool(key) and self.transaction.get(key, db=self.tables.quarantine) is not None
 
     # Bounded work
+
+    @cached_property
+    def history_reads(self) -> defaultdict[str, int]:
+        """The runs that were loaded to find or walk unfinished ones, by team (unfinished.py)."""
+        return defaultdict(int)
 
     def extra_weight(self, run: Run) -> int:
         """Return how many further runs a large one counts as in the limits of an apply."""
@@ -330,6 +337,11 @@ class ApplyContext:
         if rows is None:
             rows = self._rows[job_id] = JobRows(self.transaction, self.tables, job_id)
         return rows
+
+    @cached_property
+    def has_run_marks(self) -> bool:
+        """Whether any job has a mark (unfinished.py). Whoever stores one sets this."""
+        return self.transaction.count(self.tables.run_marks) > 0
 
     def run(self, run_id: str) -> Run | None:
         run = self._runs.get(run_id) or self._last_read.get(run_id)

@@ -1,15 +1,15 @@
-"""Track each job's cursor, which is its first unrecorded tick, and read its newest runs.
+"""Track each job's cursor, which is its first unrecorded tick.
 
 The cursor is stored in the last `job_runs` row that Fire wrote, so firing does not rewrite the job. Before its first
 Fire, a version has it in `first_due_ms`. The `due` index has one row for each job that fires, at that tick.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import lru_cache
 from itertools import islice
 from typing import NamedTuple
 
-from statemachine.model.limits import BURST_AHEAD_MAX_MS, FIRE_AHEAD_MAX_MS, HISTORY_READS_MAX
+from statemachine.model.limits import BURST_AHEAD_MAX_MS, FIRE_AHEAD_MAX_MS
 from statemachine.model.records import DueEntry, Job, RollupEntry, Run, RunState, SkipReason
 from statemachine.protocol.codec import decode_job, decode_run, encode
 from statemachine.protocol.events import DueChanged
@@ -143,35 +143,6 @@ def request_completion_check(ctx: ApplyContext, job_id: str) -> None:
     """Make a later renewal check whether the job is complete."""
     no_run = run_id_of(job_id, 0)
     ctx.add_rollup_entry(RollupEntry(run_id=no_run, kind="spent", state=RunState.SCHEDULED, at_ms=ctx.now_ms))
-
-
-def _newest_run_ids(ctx: ApplyContext, job_id: str, limit: int) -> Iterator[str]:
-    """Yield up to `limit` scheduled runs, then up to `limit` other runs, newest first."""
-    for scheduled in (True, False):
-        for _, run_id, _ in islice(ctx.rows(job_id).newest(scheduled=scheduled), limit):
-            if ctx.run(run_id) is not None:  # otherwise it was archived
-                yield run_id
-
-
-def newest_runs(ctx: ApplyContext, job: Job, limit: int) -> Iterator[Run]:
-    """Load the runs of `_newest_run_ids`."""
-    return load_runs(ctx, job, _newest_run_ids(ctx, job.job_id, limit))
-
-
-def load_runs(ctx: ApplyContext, job: Job, run_ids: Iterable[str]) -> Iterator[Run]:
-    """Yield those of the job's runs that are stored, and charge the reads to the team's budget.
-
-    A limit per read is not enough, because one apply can contain a thousand commands that each read a job's history.
-    """
-    for run_id in run_ids:
-        ctx.history_reads[job.team] = ctx.history_reads.get(job.team, 0) + 1
-        if (run := ctx.run(run_id)) is not None:
-            yield run
-
-
-def is_over_budget(ctx: ApplyContext, team: str) -> bool:
-    """Return whether the team has loaded HISTORY_READS_MAX runs in this apply."""
-    return ctx.history_reads.get(team, 0) >= HISTORY_READS_MAX
 
 
 def upcoming_ms(transaction: Transaction, tables: Tables, job: Job, after_ms: int) -> int | None:

@@ -123,6 +123,9 @@ class Tables:
     run_nodes: Any  # start of a run_id → checksums of the nodes that these runs have had
     shelves: Any  # job_id, or ~ job_id if it is deleted → shelf (shelves.py)
     job_runs: Any  # shelf job_id \0 class due_ms suffix → (job version, next tick) for ticks
+    run_marks: Any  # job_id → the run_id up to which its unfinished runs are in unfinished_runs (unfinished.py)
+    unfinished_runs: Any  # job_id \0 run_id → nothing
+    walks: Any  # job_id → Walk: changed jobs whose runs have not all been visited (walks.py)
     waiting: Any  # need, team \0 class release_ms run_id → nothing
     claims: Any  # node \0 incarnation run_id → token
     stops: Any  # like claims: the claims that must be stopped

@@ -10,7 +10,7 @@ from itertools import islice, takewhile
 from msgspec.structs import replace
 
 from statemachine.model.job_spec import concurrency_limit
-from statemachine.model.limits import CLOCK_SKEW_MAX_MS, NEARBY_TICKS_MAX, OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS, NEARBY_TICKS_MAX
 from statemachine.model.records import (
     FINAL_STATES,
     FanOut,
@@ -36,6 +36,7 @@ from statemachine.runs.scopes import (
     Blockers,
     active_ids,
     is_backlog_full,
+    is_being_counted,
     parked_ids,
     read_blockers,
 )
@@ -46,7 +47,9 @@ from statemachine.runs.ticks.rows import pinned_node
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import read_cluster_pauses
 from statemachine.store.keys import is_backfill_id, is_tick, overlap_scope
-from statemachine.store.schedule_cursor import is_over_budget, newest_runs
+from statemachine.store.unfinished import candidate_ids, reads_left, unfinished_run
+from statemachine.store.walks import queue_walk
+lazy from statemachine.upgrade.version_7 import run_scans
 
 
 def apply_overlap_policy(ctx: ApplyContext, run: Run) -> None:
@@ -167,9 +170,11 @@ def _admit(ctx: ApplyContext, job: Job, run: Run) -> None:
     due = due_run(job, run)
     if not has_concurrency_limit(job):
         if due.policy == "allow" and not run.catch_up:
-            change(ctx, run, Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
+            released = change(ctx, run, Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
+            if is_being_counted(ctx, job.job_id):  # The walk may have passed it.
+                count_if_active(ctx, released, due_only=True)
             return
-        mark_active_runs(ctx, job, due_only=True)
+        _count_active_runs(ctx, job)
     verdict, blockers = _decide(ctx, run, due)
     if verdict is Verdict.START:
         change(ctx, activate(ctx, run), Transition.RELEASE, **backfill_deadline_fields(ctx, job, run))
@@ -260,16 +265,31 @@ def _with_place_of(run: Run, replaced: list[Run]) -> Run:
     return replace(run, inherited_ms=place_ms) if place_ms < run.place_ms else run
 
 
-def mark_active_runs(ctx: ApplyContext, job: Job, *, due_only: bool = False) -> None:
-    """Index the job's released runs as active, when it gains a concurrency limit."""
-    limit = OVERLAP_SCAN_MIN if is_over_budget(ctx, job.team) else OVERLAP_SCAN_MAX
-    for run in newest_runs(ctx, job, limit):
-        if run.exclusive or not _is_active(run):
-            continue
-        if run.release_ms <= ctx.now_ms:
-            activate(ctx, run)
-        elif not due_only:  # It was dispatched ahead, so it must not block or be replaced by a run that is due first.
-            activate(ctx, replace(run, rearm_release_ms=run.release_ms) if is_tick(run) else run)
+def _count_active_runs(ctx: ApplyContext, job: Job) -> None:
+    """Index the active runs of a job without a limit, for a run that has its own. A walk takes over a long count."""
+    if ctx.version < 8:
+        run_scans.mark_active_runs(ctx, job, due_only=True)
+        return
+    if is_being_counted(ctx, job.job_id):
+        return
+    for run_id in candidate_ids(ctx, job.job_id):
+        if not reads_left(ctx, job.team):
+            queue_walk(ctx, job, counts_active=True)
+            return
+        if run := unfinished_run(ctx, job.team, run_id):
+            count_if_active(ctx, run, due_only=True)
+
+
+def count_if_active(ctx: ApplyContext, run: Run, *, due_only: bool) -> Run:
+    """Index a run that was released without a concurrency limit as active, and return it as stored."""
+    if run.exclusive or not _is_active(run):
+        return run
+    if run.release_ms <= ctx.now_ms:
+        return activate(ctx, run)
+    if due_only:
+        return run
+    # It was dispatched ahead, so it must not block or be replaced by a run that is due first.
+    return activate(ctx, replace(run, rearm_release_ms=run.release_ms) if is_tick(run) else run)
 
 
 def _is_active(run: Run) -> bool:

@@ -16,6 +16,7 @@ from statemachine.runs.lifecycle import activate, change, is_released_early, res
 from statemachine.runs.ticks.creation import has_long_jitter
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import parked_prefix
+from statemachine.store.walks import is_counting
 
 
 def may_release_early(ctx: ApplyContext, job: Job, run: Run) -> bool:
@@ -50,7 +51,8 @@ def _is_eligible(ctx: ApplyContext, job: Job, run: Run) -> bool:
     is_successor = run.inherited_ms is not None or run.overlap_policy is not None
     if run.catch_up or is_successor or job.all_nodes or has_long_jitter(ctx, run.due_ms, run.release_ms):
         return False
-    return not ctx.transaction.has_prefix(parked_prefix(job.job_id), db=ctx.tables.active_by_job)
+    is_busy = ctx.transaction.has_prefix(parked_prefix(job.job_id), db=ctx.tables.active_by_job)
+    return not is_busy and not is_counting(ctx.transaction, ctx.tables, job.job_id)
 
 
 def _newest_ticks(ctx: ApplyContext, job_id: str, until_ms: int = TIME_MS_MAX) -> Iterator[Run | None]:

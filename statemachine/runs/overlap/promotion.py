@@ -1,7 +1,8 @@
 """Let parked runs through once the runs that block them have ended.
 
 Whatever ends an active run promotes the parked ones in the same apply, so a crash cannot block a job. A scope with
-parked runs therefore has an active run, or is recorded as postponed because its team has used up the apply's budget.
+parked runs therefore has an active run, waits for a walk to count its active runs, or is recorded as postponed because
+its team has used up the apply's budget.
 """
 
 from collections.abc import Iterable

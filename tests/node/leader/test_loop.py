@@ -14,7 +14,7 @@ from statemachine.model import cluster_version
 from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
-from statemachine.protocol.commands import REAP_SLICE_MAX, ExpireSession, PutJob, RenewSession, RunNow
+from statemachine.protocol.commands import REAP_SLICE_MAX, DeleteJob, ExpireSession, PutJob, RenewSession, RunNow
 from tests.support.node.fixtures import CONFIG, LiveNode
 from tests.support.node.leader import loop_of, open_session, run_step
 from tests.support.statemachine import driver
@@ -62,6 +62,24 @@ async def test_all_claims_of_an_ended_session_are_requeued_in_one_step(idle: Liv
     with idle.read_view() as view:
         assert view.ended_sessions() == []
         assert view.queue_depth()[5] == count
+
+
+async def test_leader_drives_every_walk_to_its_end(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("statemachine.store.unfinished.HISTORY_READS_MAX", 1)
+    monkeypatch.setattr("node.leader.loop.WALKED_JOBS_MAX", 2)
+    jobs = [driver.put_job(job_id, now_ms=1000, first_due_ms=None) for job_id in "ABC"]
+    runs = [RunNow(now_ms=1000, job_id=job_id, nonce=nonce) for job_id in "ABC" for nonce in "xyz"]
+    deletes = [DeleteJob(now_ms=1000, job_id=job_id) for job_id in "ABC"]
+    idle.log.apply([encode_command(command) for command in (*jobs, *runs, *deletes)])
+    loop = loop_of(idle)
+    idle.log.cut = OutcomeUnknown("cut")
+    await run_step(loop)
+    idle.log.cut = None
+    with idle.read_view() as view:
+        assert list(view.walked_jobs()) == ["A", "B", "C"]
+    await run_step(loop)
+    with idle.read_view() as view:
+        assert not list(view.walked_jobs()) and not any(view.queue_depth())
 
 
 async def test_action_without_a_response_is_retried(idle: LiveNode) -> None:

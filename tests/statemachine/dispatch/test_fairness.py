@@ -9,7 +9,7 @@ import pytest
 
 from chaos.fuzz import invariants
 from statemachine.dispatch import dispatcher, queue_scan
-from statemachine.model.limits import REDEFINED_ROWS_MAX, SCAN_SEEKS_MAX
+from statemachine.model.limits import SCAN_SEEKS_MAX
 from statemachine.model.records import AttemptOutcome, RunState, Team
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget
 from statemachine.protocol.commands import Command, DeleteJob, PutTeam, RenewSession
@@ -179,16 +179,6 @@ def test_runs_of_a_deleted_job_do_not_use_up_the_budget_of_others(
     flood(driver, "b", 3)
     driver.apply(DeleteJob(now_ms=NOW_MS, job_id="a"))
     assert teams_of(driver, open_node(driver)) == ["b"] * 3
-
-
-def test_unmatched_runs_of_a_deleted_job_are_removed(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(dispatcher, "DISPATCH_MAX", 2 * REDEFINED_ROWS_MAX)
-    open_node(driver)
-    flood(driver, "a", REDEFINED_ROWS_MAX + 5, run_on={"zone": "typo"})
-    driver.apply(DeleteJob(now_ms=NOW_MS, job_id="a"))
-    assert len(driver.table("waiting")) == 5
-    driver.renew(renewal=1, now_ms=NOW_MS + 1000)
-    assert driver.table("waiting") == {}
 
 
 @pytest.mark.plants_bug

@@ -207,7 +207,7 @@ def test_a_job_change_reaches_all_runs_in_a_paused_group(driver: Driver, change:
     driver.apply(put(paused=True))
     submit(driver, "A", GROUP_RUNS_MAX + 10)
     driver.apply(change)
-    assert group(driver).waiting >= 10 or state is RunState.QUEUED  # The dispatcher moves further runs.
+    assert group(driver).waiting >= 10 or state is not RunState.DEAD  # The job's walk moves further runs.
     wake(driver)
     wake(driver)
     assert not group(driver).waiting and not driver.table("group_timers")

@@ -248,14 +248,6 @@ def test_a_new_overlap_policy_counts_existing_runs(owned: Driver) -> None:
     assert run.reason == f"overlap: {run_id_of('A', NOW_MS, RunKind.MANUAL, 'x')}"
 
 
-def test_the_scan_for_existing_runs_is_bounded(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("statemachine.runs.overlap.admission.OVERLAP_SCAN_MAX", 1)
-    owned.put("A")
-    owned.apply(*(RunNow(now_ms=NOW_MS, job_id="A", nonce=nonce) for nonce in "xyz"))
-    owned.put("A", version=2, overlap_policy="skip")
-    assert len(owned.table("active_by_job")) == 1
-
-
 def test_an_unstarted_tick_of_an_older_version_is_superseded(owned: Driver) -> None:
     owned.put("A")
     owned.apply(*(RunNow(now_ms=NOW_MS, job_id="A", nonce=f"n{number}") for number in range(20)))

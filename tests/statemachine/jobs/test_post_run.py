@@ -6,8 +6,7 @@ import pytest
 
 from statemachine.dead.causes import dead_run_of
 from statemachine.history.retention import RetentionRule
-from statemachine.jobs import post_run
-from statemachine.model.limits import FEW_RUNS, STAMP_MAX
+from statemachine.model.limits import STAMP_MAX
 from statemachine.model.records import Run
 from statemachine.protocol import commands as c
 from statemachine.store.keys import node_run_id, run_id_of
@@ -73,8 +72,7 @@ def test_job_is_deleted_when_its_dead_run_leaves_the_list(driver: Driver, how: s
     assert not exists(cluster)
 
 
-def test_redrive_of_an_old_run_keeps_the_job(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(post_run, "COMPLETED_SCAN_MAX", 1)
+def test_redrive_of_an_old_run_keeps_the_job(driver: Driver) -> None:
     cluster = start(driver, NOW_MS + 1)
     dead = cluster.fail(RUN_ID)
     driver.apply(fire(tick(NOW_MS + 1, job_id="D")))
@@ -90,8 +88,8 @@ def test_cancelled_run_does_not_keep_the_job(driver: Driver) -> None:
     assert not exists(cluster)
 
 
-@pytest.mark.parametrize("runs", [FEW_RUNS - 1, FEW_RUNS])
-def test_job_is_kept_until_the_last_of_its_runs_ends(driver: Driver, runs: int) -> None:
+def test_job_is_kept_until_the_last_of_its_runs_ends(driver: Driver) -> None:
+    runs = 8
     cluster = start(driver, NOW_MS + 1, expressions=("@every 1s",))
     for number in range(1, runs):
         driver.apply(fire(tick(NOW_MS + number, NOW_MS + number + 1 if number < runs - 1 else None, job_id="D")))

@@ -8,12 +8,11 @@ from msgspec.structs import replace
 
 from chaos.fuzz import invariants
 from statemachine.dead import redrives
-from statemachine.model.groups import GroupSpec
 from statemachine.model.history_files import DAY_MS
-from statemachine.model.limits import BULK_RUNS_MAX, DISPATCH_MAX, OVERLAP_SCAN_MIN
+from statemachine.model.limits import BULK_RUNS_MAX, DISPATCH_MAX
 from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol import commands as c
-from statemachine.store import schedule_cursor
+from statemachine.store import unfinished
 from statemachine.store.keys import parked_key
 from statemachine.store.tables import COUNTERS_KEY, POSTPONED_KEY
 from tests.support.statemachine.driver import NOW_MS, Driver, put_job
@@ -64,17 +63,17 @@ def test_replacing_decodes_each_active_run_once(large: Driver, monkeypatch: pyte
 
 
 def test_overlap_overrides_share_a_budget(large: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(schedule_cursor, "HISTORY_READS_MAX", RUNS)
+    monkeypatch.setattr(unfinished, "HISTORY_READS_MAX", RUNS)
     large.put("A")
     large.apply(*map(finish, start(large, "A")[1:]))
     decoded = spy(monkeypatch, "statemachine.store.apply_context.decode_run")
     large.apply(*(replace(run_now("A", f"x{number}"), overlap_policy="skip") for number in range(50)))
-    assert decoded.call_count <= RUNS + 50 * OVERLAP_SCAN_MIN
+    assert decoded.call_count <= RUNS + 3 * 50
     assert large.run(manual("A", "x49")).state is RunState.SKIPPED
 
 
 def test_completion_checks_beyond_the_budget_are_deferred(large: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(schedule_cursor, "HISTORY_READS_MAX", 5)
+    monkeypatch.setattr(unfinished, "HISTORY_READS_MAX", 5)
     for job_id, team in (("A", "t"), ("B", "t"), ("C", "other")):
         large.put(job_id, team=team, after_completion="delete", first_due_ms=None)
         large.apply(*map(finish, start(large, job_id, 5)))
@@ -176,19 +175,6 @@ def test_a_quarantine_removes_a_parked_row_without_a_run(large: Driver) -> None:
         transaction.put(parked_key("A", NOW_MS, manual("A", "gone")), b"", db=transaction.tables.parked)
     large.apply(c.ReportStall(now_ms=NOW_MS, run_id="A", reason="stalled"))
     assert large.table("parked") == {}
-
-
-@pytest.mark.parametrize(("budget", "counted"), [(1000, 4), (0, 2)])
-def test_joining_a_group_reads_only_the_newest_runs(
-    large: Driver, monkeypatch: pytest.MonkeyPatch, budget: int, counted: int
-) -> None:
-    monkeypatch.setattr(schedule_cursor, "HISTORY_READS_MAX", budget)
-    monkeypatch.setattr("statemachine.jobs.groups.OVERLAP_SCAN_MAX", 4)
-    monkeypatch.setattr("statemachine.jobs.groups.OVERLAP_SCAN_MIN", 2)
-    large.apply(c.PutGroup(now_ms=NOW_MS, team="t", name="g", spec=GroupSpec()), put_job("A"))
-    run_ids = start(large, "A", 6)
-    large.put("A", version=2, group="g")
-    assert [run_id for run_id in run_ids if large.run(run_id).turn] == run_ids[-counted:]
 
 
 def test_scans_of_redriven_runs_are_bounded(large: Driver, monkeypatch: pytest.MonkeyPatch) -> None:

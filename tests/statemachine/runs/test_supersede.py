@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from chaos.fuzz import invariants
 from node.policy.change_effects import dropped_runs
-from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX, OLDER_EDITS_KEPT_MAX, REDEFINED_ROWS_MAX
+from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX, OLDER_EDITS_KEPT_MAX, RECENT_RUNS_MAX
 from statemachine.model.records import AttemptOutcome, Run, WaitsFor
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
@@ -109,7 +109,7 @@ def test_due_ticks_run_in_order_under_the_new_version(backlog: Backlog, line: An
 
 
 def test_a_long_queue_changes_its_lane_together(backlog: Backlog) -> None:
-    ticks = backlog.fill(REDEFINED_ROWS_MAX + 9, run_on={"zone": "typo"})
+    ticks = backlog.fill(RECENT_RUNS_MAX + 9, run_on={"zone": "typo"})
     backlog.edit(run_on={}, priority=9)
     assert backlog.drain() == [(due_ms, 2) for due_ms in ticks]
     backlog.edit(run_on={"zone": "typo"})

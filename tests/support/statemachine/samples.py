@@ -43,6 +43,7 @@ COMMANDS: list[c.Command] = [
     c.PutGroup(now_ms=1, team="t", name="g", spec=GroupSpec(max_concurrent=1, max_per_s=0.5)),
     c.DeleteGroup(now_ms=1, team="t", name="g"),
     c.WakeGroups(now_ms=1),
+    c.WalkRuns(now_ms=1, job_ids=("A",)),
     c.PollTasks(now_ms=1, team="t", application="shop", worker="w", tasks=("a",), sequence=1, capacity=1),
     c.RegisterRelease(now_ms=1, team="t", application="shop", release="1", tasks={"a": 2}),
     c.PauseTask(now_ms=1, team="t", application="shop", task="a", reason="why"),
