@@ -52,6 +52,7 @@ def job_definition(record: Job) -> Json:
         "starts_at": rfc3339_or_none(record.starts_at_ms),
         "ends_at": rfc3339_or_none(record.ends_at_ms),
         "interval_mode": record.interval_mode if has_mode else None,
+        "misfire_grace_s": record.own_grace_s,
         "args": decode_exact(record.args),
         "source": msgspec.to_builtins(record.source),
         **with_placeholders(parts_of(record)),

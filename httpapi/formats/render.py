@@ -90,6 +90,7 @@ def job(view: JobView) -> Json:
         "paused_until": rfc3339_or_none(record.paused_until_ms),
         "pause_reason": record.pause_reason,
         "paused_by": record.paused_by,
+        "effective_misfire_grace_s": record.misfire_grace_s,
         "quarantined_at": None if record.quarantine is None else rfc3339(record.quarantine.since_ms),
         "quarantine_reason": None if record.quarantine is None else record.quarantine.reason,
         "runs_used": view.runs_used,

@@ -203,6 +203,7 @@ class JobResponse(JobSpec, frozen=True, kw_only=True):
     starts_at: Annotated[Instant | None, field_doc(JobRequest, "starts_at")]
     ends_at: Annotated[Instant | None, field_doc(JobRequest, "ends_at")]
     interval_mode: Annotated[IntervalMode | None, field_doc(JobRequest, "interval_mode")]  # type: ignore[assignment]
+    misfire_grace_s: Annotated[float | None, field_doc(JobRequest, "misfire_grace_s")]  # type: ignore[assignment]
     args: Annotated[Any, field_doc(JobRequest, "args")]
     state: Annotated[JobState, doc("Job state. Only an active job is scheduled.")]
     health: Annotated[
@@ -221,6 +222,7 @@ class JobResponse(JobSpec, frozen=True, kw_only=True):
     paused_by: Annotated[
         str | None, doc("The caller that paused the job, as in the audit log. Null if unknown or `pause_on_failure`.")
     ]
+    effective_misfire_grace_s: Annotated[float, doc("`misfire_grace_s`, or its default for this job if it is null.")]
     quarantined_at: Annotated[Instant | None, doc("Time of the quarantine, or null if the job is not quarantined.")]
     quarantine_reason: Annotated[
         str | None, doc("The internal error that caused the quarantine: its type, operation and log index.")

@@ -142,6 +142,11 @@ class Schedule:
         return scheduled_wall_s(self._ticks, tick_ms // 1000)
 
     @property
+    def shortest_gap_s(self) -> int | None:
+        """The least time between two ticks, in a fixed sample of at least a week. None for a one-off job."""
+        return self._ticks.shortest_gap_s
+
+    @property
     def has_local_days(self) -> bool:
         """Whether an interval repeats the local time of its start."""
         return isinstance(self._ticks, UnionTicks) and self._ticks.days is not None

@@ -4,15 +4,22 @@
 """
 
 from collections.abc import Sequence
+from functools import cached_property
+from operator import sub
 
 from node.cron.count import count_union
 from node.cron.intervals import DayTicks, EveryTicks
 from node.cron.search import CronTicks
 from node.cron.zones import Zone
 
+DAY_MS = 86_400_000
+SAMPLE_FROM_MS = 1_704_067_200_000
+"""The start of 2024. New time zone rules leave the past alone, so every node finds the same gaps there."""
+SAMPLE_TICKS_MAX = 1_000
+
 
 class UnionTicks:
-    """The deduplicated ticks of several expressions. Jobs can share it: its only state is a cached result."""
+    """The deduplicated ticks of several expressions. Jobs can share it: its only state is cached results."""
 
     def __init__(
         self, zone: Zone, crons: Sequence[CronTicks], intervals: Sequence[EveryTicks], days: DayTicks | None
@@ -46,9 +53,20 @@ class UnionTicks:
     def count_between(self, after_ms: int, until_ms: int) -> int:
         return count_union(self.crons, self.intervals, self.days, after_ms // 1000, until_ms // 1000)
 
+    @cached_property
+    def shortest_gap_s(self) -> int | None:
+        # One expression repeats its times on each of its days, but several may share only a few days of the year.
+        days = 8 if len(self._members) == 1 else 400
+        first_ms = self.next(SAMPLE_FROM_MS) or SAMPLE_FROM_MS
+        ticks_ms = self.between(first_ms - 1, first_ms + days * DAY_MS, SAMPLE_TICKS_MAX)
+        gap_ms: int = min(map(sub, ticks_ms[1:], ticks_ms, strict=False), default=days * DAY_MS)
+        return gap_ms // 1000
+
 
 class OnceTicks:
     """A single instant."""
+
+    shortest_gap_s = None
 
     def __init__(self, at_ms: int) -> None:
         self.at_ms = at_ms

@@ -10,7 +10,13 @@ from statemachine.model.records import Job
 
 ChangeKind = Literal["create", "edit", "rollback", "pause", "resume", "reschedule"]
 
-_STORED_AS = {"schedule": "expressions", "run_at": "run_at_ms", "starts_at": "starts_at_ms", "ends_at": "ends_at_ms"}
+_STORED_AS = {
+    "schedule": "expressions",
+    "run_at": "run_at_ms",
+    "starts_at": "starts_at_ms",
+    "ends_at": "ends_at_ms",
+    "misfire_grace_s": "own_grace_s",
+}
 VERSIONED_FIELDS = {name: _STORED_AS.get(name, name) for name in DEFINITION_FIELDS if name != "source"}
 """The fields that a diff shows and a rollback restores, with their attributes. `source` says who owns the job now."""
 

@@ -1,8 +1,8 @@
 """The check of next ticks: finds the jobs whose stored next tick is not what their schedule gives. Leader only.
 
-It normally reads a few rows a second. After a step of the cluster's time or a change of the time zone data, it makes a
-fast *full pass*, and records its end in the state. Several cursors take turns, so that the jobs that are due first do
-not wait for all others.
+It normally reads a few rows a second. After a step of the cluster's time, or a change of the time zone data or the
+cluster version, it makes a fast *full pass*, and records its end in the state. Several cursors take turns, so that the
+jobs that are due first do not wait for all others.
 
 Ticks move to new zone rules only when all live members have them, so that two leaders never disagree.
 
@@ -94,7 +94,8 @@ class TickScan:
             return None
         # Any two majorities share a member, so two leaders cannot correct a job in opposite directions.
         timekeeping = view.timekeeping() or Timekeeping()
-        basis = TickCheck(epoch=timekeeping.epoch, tzdata=self._tzdata if set(versions) == {self._tzdata} else MIXED)
+        tzdata = self._tzdata if set(versions) == {self._tzdata} else MIXED
+        basis = TickCheck(epoch=timekeeping.epoch, tzdata=tzdata, cluster_version=view.cluster_version())
         checked = view.tick_index().last_check()
         if basis != self._basis:
             # All ticks of a new cluster are computed under its first basis. A pass would only follow the new jobs.

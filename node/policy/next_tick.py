@@ -12,6 +12,7 @@ from operator import attrgetter
 from msgspec.structs import asdict, replace
 
 from node.cron.schedule import RULE_SHIFT_MAX_MS, InvalidSchedule, instant_text, parse_run_at
+from node.policy.default_grace import missing_grace_s
 from node.policy.skipped_ranges import skipped_range
 from node.policy.timeline import timeline_of
 from statemachine.jobs.reschedule import was_deleted_early
@@ -49,7 +50,10 @@ def check_next_tick(
         return None
     is_reported = late is not None and late.reason == WRONG_NEXT_TICK
     try:
-        item = _Check(view, job, stored_ms, now_ms, misdated).item(may_move=rules_agree or job.tz == "UTC")
+        check = _Check(view, job, stored_ms, now_ms, misdated)
+        item = check.item(may_move=rules_agree or job.tz == "UTC")
+        if (grace_s := missing_grace_s(job, check.ticks)) is not None and view.cluster_version() >= 8:
+            item = replace(item, default_grace_s=grace_s)
     except InvalidSchedule as error:
         detail = f"the schedule cannot be evaluated: {error.field} {error.message}"[:DETAIL_LENGTH_MAX]
         item = RescheduleItem(job_id=job.job_id, version=job.version, action="report", detail=detail)
@@ -60,7 +64,7 @@ def check_next_tick(
     else:
         # A leader with the same rules as the job's last owner must not withdraw another leader's report.
         is_news = item.action != "keep" or (is_reported and rules_agree)
-    return item if is_news or item.run_ids else None
+    return item if is_news or item.run_ids or item.default_grace_s else None
 
 
 class _Check:
@@ -71,7 +75,7 @@ class _Check:
         self._found = list(misdated)
         self._times = _changed_times(job) if stored_ms is not None or job.run_at_ms is None else None
         self._timeline = timeline_of(job if self._times is None else replace(job, **asdict(self._times)))
-        self._ticks = self._timeline.ticks
+        self.ticks = self._timeline.ticks
         self._until_ms = now_ms if job.paused_ms is None else min(job.paused_ms, now_ms)
         """The present or, for a paused job, the time at which its schedule stopped."""
         self._is_job_misdated = is_future(max(job.updated_ms, job.ticks_after_ms), now_ms)
@@ -91,7 +95,7 @@ class _Check:
     def _is_plainly_right(self) -> bool:
         """Return whether the stored tick is the first one from now on, which needs no records."""
         stored_ms, job = self._stored_ms, self._job
-        if self._found or self._is_job_misdated or self._times or stored_ms != self._ticks.next(self._until_ms):
+        if self._found or self._is_job_misdated or self._times or stored_ms != self.ticks.next(self._until_ms):
             return False
         return stored_ms is None or job.tz == "UTC" or stored_ms > self._until_ms + RULE_SHIFT_MAX_MS
 
@@ -124,24 +128,24 @@ class _Check:
             return record.run.until_ms
         # The kept ticks of earlier schedules begin after the recorded ones, which only seem to have moved.
         earlier = self._job.earlier_schedules
-        if (earlier and record.due_ms <= earlier[0].after_ms) or self._ticks.next(record.due_ms - 1) == record.due_ms:
+        if (earlier and record.due_ms <= earlier[0].after_ms) or self.ticks.next(record.due_ms - 1) == record.due_ms:
             return record.due_ms
         fired_by = self._view.job_version(self._job.job_id, record.job_version)
         is_same = fired_by is not None and _written_schedule(fired_by) == _written_schedule(self._job)
-        return max(record.due_ms, self._ticks.counterpart(record.due_ms)) if is_same else record.due_ms
+        return max(record.due_ms, self.ticks.counterpart(record.due_ms)) if is_same else record.due_ms
 
     def _first_after(self, after_ms: int, records: Sequence[TickRecord]) -> int | None:
         """Return the first tick after `after_ms` for which none of the records accounts."""
         taken = {self._end_ms(record) for record in records}
         # A skipped range can begin in this node's future, if the clock of the node that wrote it is slightly ahead.
         ranges = [range(one.due_ms, one.run.until_ms) for one in records if one.run and one.run.until_ms]
-        tick_ms = self._ticks.next(after_ms)
+        tick_ms = self.ticks.next(after_ms)
         while tick_ms is not None:
             if ends_ms := [span.stop for span in ranges if tick_ms in span]:
                 tick_ms = max(ends_ms)
             elif tick_ms not in taken:
                 break
-            tick_ms = self._ticks.next(tick_ms)
+            tick_ms = self.ticks.next(tick_ms)
         return tick_ms
 
     @cached_property
@@ -170,7 +174,7 @@ class _Check:
     def _tick_that_ran(self, after_ms: int) -> int | None:
         """Return the first tick after a time that has not passed yet, if that tick has run."""
         record = next(self._view.tick_index().records_after(self._job.job_id, after_ms), None)
-        tick_ms = self._ticks.next(after_ms)
+        tick_ms = self.ticks.next(after_ms)
         if record is None or record.due_ms != tick_ms:
             return tick_ms if tick_ms is not None and tick_ms <= self._settled_until_ms else None
         run = record.run
@@ -205,7 +209,7 @@ class _Check:
         if passed and passed[0].state is RunState.SKIPPED:  # Its ticks up to `after_ms` need another record.
             reason, recorded = SkipReason(reason_code(passed[0].reason or "")), {record.due_ms for record in settled}
             until_ms = min(after_ms, self._until_ms if next_ms is None else min(self._until_ms, next_ms - 1))
-            skip = skipped_range(self._ticks, passed[0].due_ms, until_ms, reason, recorded)
+            skip = skipped_range(self.ticks, passed[0].due_ms, until_ms, reason, recorded)
         return self._item(action="rewind", next_ms=next_ms, skip=skip, times=self._times)
 
     # Otherwise
@@ -215,7 +219,7 @@ class _Check:
         if next_ms == stored_ms and self._times is None:
             return self._keep()
         pending = [record.due_ms for record in self._records if self._is_open(record)]
-        if any(self._ticks.counterpart(due_ms) != due_ms for due_ms in pending):
+        if any(self.ticks.counterpart(due_ms) != due_ms for due_ms in pending):
             return self._item(action="keep")  # A run under the old rules is about to start. The next check follows it.
         is_lost = next_ms is not None and self._is_lost_by_moving(next_ms)
         if is_lost or not may_move:
@@ -232,7 +236,7 @@ class _Check:
         stored_ms, job = self._stored_ms, self._job
         if stored_ms is None or job.paused_ms is not None or stored_ms == next_ms:
             return False
-        is_old_time = self._ticks.counterpart(stored_ms) == next_ms
+        is_old_time = self.ticks.counterpart(stored_ms) == next_ms
         late_ms = self._now_ms + MISDATED_AFTER_MS - next_ms
         is_missed = next_ms < self._now_ms and late_ms > job.misfire_grace_s * 1000
         return is_old_time and is_missed and reason_to_skip(job, late_ms=late_ms, is_latest=True) is not None
@@ -243,11 +247,11 @@ class _Check:
         if stored_ms is None and (job.paused_ms is not None or self._is_used_up()):
             return None
         if job.run_at_ms is not None and stored_ms is not None and not job.earlier_schedules:
-            return self._ticks.next(-1)
+            return self.ticks.next(-1)
         last = self._past[-1] if self._past else None
         last_ms = 0 if last is None else self._end_ms(last)
         is_replaced = last is not None and last.due_ms < last_ms == stored_ms and not (last.run and last.run.until_ms)
-        is_tick = stored_ms is not None and self._ticks.next(stored_ms - 1) == stored_ms and not is_replaced
+        is_tick = stored_ms is not None and self.ticks.next(stored_ms - 1) == stored_ms and not is_replaced
         after_ms = max(last_ms, job.ticks_after_ms, min(job.updated_ms, self._until_ms), self._settled_until_ms)
         if not self._has_every_record(last):
             after_ms = max(after_ms, self._until_ms if stored_ms is None else self._missed_from_ms(stored_ms))
@@ -270,7 +274,7 @@ class _Check:
 
     def _missed_from_ms(self, stored_ms: int) -> int:
         """Return the time after which the stored tick and its counterpart under the current rules are still due."""
-        counterpart_ms = self._ticks.counterpart(stored_ms)
+        counterpart_ms = self.ticks.counterpart(stored_ms)
         return self._until_ms if counterpart_ms == stored_ms else min(self._until_ms, counterpart_ms - 1)
 
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from msgspec import structs
 
 from node.cron.schedule import ScheduleSpec
+from node.policy.default_grace import missing_grace_s
 from node.policy.excluded_days import FOREVER_MS, ExcludedDays, excluded_days, next_allowed
 from node.policy.moved_ticks import MovingSpec
 from node.policy.timeline import Timeline, earlier_spec, has_jitter, spec_of, timeline_of
@@ -102,6 +103,8 @@ class PlanCache:
 
     def _store(self, plan: Plan) -> None:
         if plan.job.run_at_ms is not None:  # A one-off job fires once, and would only crowd out recurring ones.
+            return
+        if missing_grace_s(plan.job, plan.timeline.ticks) is not None:  # The leader adds it without a new version.
             return
         if len(self._plans) < PLANS_KEPT_MAX or plan.job.job_id in self._plans:
             self._plans[plan.job.job_id] = plan

@@ -28,12 +28,13 @@ from node.cron.schedule import (
 from node.interface.errors import FieldError, Invalid
 from node.interface.jobs import has_interval_mode
 from node.interface.timeouts import timeout_of
+from node.policy.default_grace import default_grace_s
 from node.policy.moved_ticks import check_movable
 from node.policy.timeline import spec_of, with_moves_of
 from statemachine.jobs.validation import task_errors
 from statemachine.model.defaults import non_default_reader
 from statemachine.model.fields import ErrorAt, limit_errors
-from statemachine.model.job_spec import IntervalMode, JobRequest, JobSpec, Notify
+from statemachine.model.job_spec import GRACE_DEFAULT_MIN_S, IntervalMode, JobRequest, JobSpec, Notify
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
     CALENDAR_NAME_LENGTH_MAX,
@@ -63,8 +64,8 @@ _LINK_ERROR = (
     "percent-encode spaces and special characters"
 )
 
-Times = tuple[ScheduleSpec, int | None]
-"""A parsed schedule and its first tick."""
+Times = tuple[ScheduleSpec, Schedule, int | None]
+"""A parsed schedule, its ticks, and the first of them."""
 
 
 def admit(
@@ -108,7 +109,7 @@ def admit(
     times = _parse_times(request, job_id, now_ms, errors, before)
     if errors or over_limit or times is None:
         raise Invalid(errors=field_errors(errors, dict(over_limit).items()))
-    spec, first_due_ms = times
+    spec, schedule, first_due_ms = times
     fields = _read_spec(request)
     # These have another default in a request than in a job, or another form.
     fields["team"], fields["tz"], fields["args"] = request.team, spec.tz, args
@@ -117,6 +118,11 @@ def admit(
     fields["max_retries"] = DEFAULT_RETRIES[request.delivery] if request.max_retries is None else request.max_retries
     fields["priority"] = PRIORITIES[request.priority] if isinstance(request.priority, str) else request.priority
     fields["misfire_policy"] = request.misfire_policy or ("skip" if request.run_at is None else "run_once")
+    if request.misfire_grace_s is None:
+        fields["misfire_grace_s"] = default_grace_s(schedule, fields["misfire_policy"], request.misfire_window_s)
+        fields["has_long_default_grace"] = fields["misfire_grace_s"] > GRACE_DEFAULT_MIN_S
+    else:
+        fields["has_own_short_grace"] = request.misfire_grace_s == GRACE_DEFAULT_MIN_S
     if before is not None and request.source is None:
         fields["source"] = before.source
     if run_texts:
@@ -303,12 +309,12 @@ def _parse_times(
         if request.move_ticks is not None:
             check_movable(spec, job_id)
         if before is not None and has_same_ticks(with_moves_of(before, spec), before):
-            return spec, schedule.next(now_ms)
+            return spec, schedule, schedule.next(now_ms)
         if before is None and request.max_runs is not None and request.runs_used >= request.max_runs:
-            return spec, None
+            return spec, schedule, None
         if before is None and request.finished:
-            return spec, schedule.next(now_ms)
-        return spec, _first_due_ms(request, schedule, spec, now_ms)
+            return spec, schedule, schedule.next(now_ms)
+        return spec, schedule, _first_due_ms(request, schedule, spec, now_ms)
     except InvalidSchedule as error:
         errors.append(_error_at(error))
         if error.field == "tz":
@@ -399,11 +405,12 @@ def _first_due_ms(request: JobRequest, schedule: Schedule, spec: ScheduleSpec, n
 
 def _check_run_at(request: JobRequest, run_at_ms: int, now_ms: int) -> None:
     late_s = (now_ms - run_at_ms) / 1000
-    if late_s > request.misfire_grace_s:
+    grace_s = GRACE_DEFAULT_MIN_S if request.misfire_grace_s is None else request.misfire_grace_s
+    if late_s > grace_s:
         raise InvalidSchedule(
             field="run_at",
             reason=f"{instant_text(run_at_ms)} was {late_s:.0f} s ago, more than misfire_grace_s "
-            f"({request.misfire_grace_s:g}); use a future time, or raise misfire_grace_s to run it now",
+            f"({grace_s:g}); use a future time, or raise misfire_grace_s to run it now",
         )
     if not 0 <= run_at_ms <= TIME_MS_MAX:
         raise InvalidSchedule(field="run_at", reason="is too far in the past or future")

@@ -25,6 +25,8 @@ TEAM_TICKS_MAX = 50_000
 """Rows queued per team. The rest stay in the index until a later scan."""
 TURN_COST = 64
 """Work done for one team before the next team's turn, measured in runs created."""
+BELATED_EVERY = 8
+"""While punctual ticks wait, one in this many is a late one, so that overload cannot hold those back for ever."""
 PROMOTED_MAX = 256
 """Ticks that become urgent at a time, so that a whole burst does not lengthen one step."""
 
@@ -43,19 +45,16 @@ class DueQueue[Row: (DueTick, TimerDue)]:
     def __init__(self) -> None:
         self._turns: FairQueue[str, list[tuple[int, str, Row]]] = FairQueue(TURN_COST)
         """The heap of each team, once for every tick in it."""
-        self._queued: set[Row] = set()
+        self.queued: set[Row] = set()
         self.has_overflowed = False
         self.charge = self._turns.charge
 
     def __len__(self) -> int:
-        return len(self._queued)
-
-    def __contains__(self, tick: Row) -> bool:
-        return tick in self._queued
+        return len(self.queued)
 
     def add(self, tick: Row) -> None:
         """Queue a tick, ignoring duplicates. If the team's queue is full, drop the tick unless it is the earliest."""
-        if tick in self._queued:
+        if tick in self.queued:
             return
         turns = self._turns.flows.get(tick.team)
         heap = turns[0] if turns else []
@@ -65,15 +64,52 @@ class DueQueue[Row: (DueTick, TimerDue)]:
             self.has_overflowed = True
             if tick[0] >= heap[0][0]:
                 return
-            self._queued.remove(heap.pop()[2])
+            self.queued.remove(heap.pop()[2])
         heapq.heappush(heap, (tick[0], tick[2], tick))
-        self._queued.add(tick)
+        self.queued.add(tick)
 
     def pop(self) -> Row:
         """Remove the next tick of the team whose turn it is. The caller must `charge` its cost."""
         tick = heapq.heappop(self._turns.pop(0))[2]
-        self._queued.remove(tick)
+        self.queued.remove(tick)
         return tick
+
+
+class UrgentTicks:
+    """The ticks that are due soon or overdue. Those that an outage has left behind give way to the punctual ones."""
+
+    def __init__(self) -> None:
+        self.belated_before_ms = 0
+        """The time before which ticks are late, which the caller sets before each step."""
+        self._punctual, self._belated = DueQueue[DueTick](), DueQueue[DueTick]()
+        self._taken = 0
+        self.charge = self._punctual.charge
+        """Charges the queue of the tick that was taken last."""
+
+    def __len__(self) -> int:
+        return len(self._punctual.queued) + len(self._belated.queued)
+
+    def __contains__(self, tick: DueTick) -> bool:
+        return tick in self._punctual.queued or tick in self._belated.queued
+
+    @property
+    def has_overflowed(self) -> bool:
+        return self._punctual.has_overflowed or self._belated.has_overflowed
+
+    def forget_overflow(self) -> None:
+        self._punctual.has_overflowed = self._belated.has_overflowed = False
+
+    def add(self, tick: DueTick) -> None:
+        """Queue a tick that is not queued yet."""
+        (self._belated if tick.due_ms < self.belated_before_ms else self._punctual).add(tick)
+
+    def pop(self) -> DueTick:
+        """Remove the next tick. The caller must `charge` its cost."""
+        self._taken += 1
+        is_belated = self._belated.queued and (not self._punctual.queued or self._taken % BELATED_EVERY == 0)
+        queue = self._belated if is_belated else self._punctual
+        self.charge = queue.charge
+        return queue.pop()
 
 
 class TickQueue:
@@ -88,7 +124,7 @@ class TickQueue:
     """
 
     def __init__(self) -> None:
-        self.urgent = DueQueue[DueTick]()
+        self.urgent = UrgentTicks()
         self.urgent_until_ms = 0
         """The time up to which ticks are urgent, which the caller sets before each step."""
         self._early: list[tuple[int, str, DueTick]] = []

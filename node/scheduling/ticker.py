@@ -37,7 +37,7 @@ from node.scheduling.look_ahead import LookAhead
 from node.scheduling.releases import ReleaseResult, Releases
 from raftlog.base.load import BATCHES_MAX, Load
 from statemachine.model.clock import is_clock_skewed
-from statemachine.model.grace import grace_ms
+from statemachine.model.grace import BELATED_AFTER_MS, grace_ms
 from statemachine.model.limits import OUTAGE_MIN_MS
 from statemachine.model.records import BUCKETS, Downtime, Interruption, Job, Scheduling, SkipReason
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
@@ -299,7 +299,7 @@ class Ticker:
         )
         if now_ms >= self._rescanned_ms + max(self._rescan_every_ms, self._recheck_ms(known)):
             self._rescanned_ms, self._read_to, self._scan_rows = now_ms, None, 0
-            self._queue.urgent.has_overflowed = False
+            self._queue.urgent.forget_overflow()
 
     def _fires(self, now_ms: int, view: ReadView, owned: Mapping[int, int]) -> list[Fire]:
         self._look_ahead.advance(now_ms, view, owned, self.load.extra_delay_s)
@@ -308,6 +308,7 @@ class Ticker:
             return []
         horizon_ms = self._look_ahead.horizon_ms
         self._queue.urgent_until_ms = now_ms + TURNS_WITHIN_MS
+        self._queue.urgent.belated_before_ms = now_ms - BELATED_AFTER_MS
         if self._pending:
             self._revisit(now_ms, view)
         self._scan(now_ms, horizon_ms, view, owned)

@@ -53,6 +53,7 @@ from node.interface.timeouts import SHORT_TIMEOUT_S
 from node.policy import previews
 from node.policy.calendar_warnings import warnings_of
 from node.policy.change_effects import dropped_runs, had_started
+from node.policy.default_grace import with_short_default_grace
 from node.policy.edits import with_timeline
 from node.policy.keys import is_waiting, with_current_time, with_remembered_time
 from node.policy.make_up import report_missed
@@ -82,7 +83,7 @@ from node.service.state_changes import Delete, Pause, Resume, StateChange
 from node.service.teams import TeamNames
 from raftlog.base.interface import Lane
 from statemachine.jobs.completed import completion_key
-from statemachine.model.job_spec import IntervalMode, JobRequest, OverlapPolicy
+from statemachine.model.job_spec import GRACE_DEFAULT_MIN_S, IntervalMode, JobRequest, OverlapPolicy
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
 from statemachine.model.records import (
     DISCONNECTED,
@@ -159,6 +160,7 @@ class Jobs(BaseService):
         self._history = history
         self._create_groups = CreateGroups(self._propose_together)
         self._team_names = TeamNames(deps.reads)
+        self._cluster_version = 0
 
     # --- Reads
 
@@ -333,6 +335,11 @@ class Jobs(BaseService):
             check_destinations(self._deps, job.notify, None if replaced is None else replaced.notify)
         if local_times := local_times_of(request, job, replaced):
             job = replace(job, local_times=local_times)
+        if self._cluster_version < 8:
+            with self._reads.open_at(0) as (view, _):
+                self._cluster_version = view.cluster_version()
+        if self._cluster_version == 7:
+            job = with_short_default_grace(job)
         return with_no_retry_default(job, replaced)
 
     async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:
@@ -826,7 +833,9 @@ def digest_of(request: JobRequest) -> bytes:
 
 
 def _as_digested(request: JobRequest) -> JobRequest:
-    """Leave out the short timeout, as the digests that 0.6.0 stored do."""
+    """Leave out the short timeout and the short grace, as the digests that 0.6.0 and 0.7.0 stored do."""
+    if request.misfire_grace_s == GRACE_DEFAULT_MIN_S:
+        request = replace(request, misfire_grace_s=None)
     return replace(request, timeout_s=None) if request.timeout_s == SHORT_TIMEOUT_S else request
 
 

@@ -1611,8 +1611,9 @@ class JobResponse(TypedDict):
     is reassigned before it has started. A run ends at once if its next retry would be too late."""
     misfire_policy: Literal["catch_up", "run_once", "skip"]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
-    misfire_grace_s: float
-    """Seconds a tick may be late before it is missed or overdue."""
+    misfire_grace_s: float | None
+    """Seconds a tick may be late before it is missed or overdue. Defaults to half the schedule's shortest gap, from
+    60 s to two hours, if the misfire policy is `skip`, and otherwise to 60 s."""
     misfire_window_s: float | None
     """Skip missed ticks older than this many seconds, whatever the misfire policy."""
     max_runs: int | None
@@ -1674,6 +1675,8 @@ class JobResponse(TypedDict):
     """Reason given for the pause."""
     paused_by: str | None
     """The caller that paused the job, as in the audit log. Null if unknown or `pause_on_failure`."""
+    effective_misfire_grace_s: float
+    """`misfire_grace_s`, or its default for this job if it is null."""
     quarantined_at: str | None
     """Time of the quarantine, or null if the job is not quarantined."""
     quarantine_reason: str | None
@@ -1777,8 +1780,9 @@ class JobChangedResponse(TypedDict):
     is reassigned before it has started. A run ends at once if its next retry would be too late."""
     misfire_policy: Literal["catch_up", "run_once", "skip"]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
-    misfire_grace_s: float
-    """Seconds a tick may be late before it is missed or overdue."""
+    misfire_grace_s: float | None
+    """Seconds a tick may be late before it is missed or overdue. Defaults to half the schedule's shortest gap, from
+    60 s to two hours, if the misfire policy is `skip`, and otherwise to 60 s."""
     misfire_window_s: float | None
     """Skip missed ticks older than this many seconds, whatever the misfire policy."""
     max_runs: int | None
@@ -1840,6 +1844,8 @@ class JobChangedResponse(TypedDict):
     """Reason given for the pause."""
     paused_by: str | None
     """The caller that paused the job, as in the audit log. Null if unknown or `pause_on_failure`."""
+    effective_misfire_grace_s: float
+    """`misfire_grace_s`, or its default for this job if it is null."""
     quarantined_at: str | None
     """Time of the quarantine, or null if the job is not quarantined."""
     quarantine_reason: str | None
@@ -2009,8 +2015,9 @@ class JobRequest(TypedDict):
     is reassigned before it has started. A run ends at once if its next retry would be too late."""
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
-    misfire_grace_s: NotRequired[timedelta | float | str]
-    """Seconds a tick may be late before it is missed or overdue."""
+    misfire_grace_s: NotRequired[timedelta | float | str | None]
+    """Seconds a tick may be late before it is missed or overdue. Defaults to half the schedule's shortest gap, from
+    60 s to two hours, if the misfire policy is `skip`, and otherwise to 60 s."""
     misfire_window_s: NotRequired[timedelta | float | str | None]
     """Skip missed ticks older than this many seconds, whatever the misfire policy."""
     max_runs: NotRequired[int | None]
@@ -2133,8 +2140,9 @@ class JobRequestPatch(TypedDict):
     is reassigned before it has started. A run ends at once if its next retry would be too late."""
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
-    misfire_grace_s: NotRequired[timedelta | float | str | None]
-    """Seconds a tick may be late before it is missed or overdue."""
+    misfire_grace_s: NotRequired[timedelta | float | str | None | None]
+    """Seconds a tick may be late before it is missed or overdue. Defaults to half the schedule's shortest gap, from
+    60 s to two hours, if the misfire policy is `skip`, and otherwise to 60 s."""
     misfire_window_s: NotRequired[timedelta | float | str | None | None]
     """Skip missed ticks older than this many seconds, whatever the misfire policy."""
     max_runs: NotRequired[int | None | None]
@@ -3283,8 +3291,9 @@ class TaskOptions(TypedDict):
     is reassigned before it has started. A run ends at once if its next retry would be too late."""
     misfire_policy: NotRequired[Literal["catch_up", "run_once", "skip"] | None]
     """Policy for missed ticks, such as during an outage. Defaults to `skip`, or `run_once` for one-off jobs."""
-    misfire_grace_s: NotRequired[timedelta | float | str]
-    """Seconds a tick may be late before it is missed or overdue."""
+    misfire_grace_s: NotRequired[timedelta | float | str | None]
+    """Seconds a tick may be late before it is missed or overdue. Defaults to half the schedule's shortest gap, from
+    60 s to two hours, if the misfire policy is `skip`, and otherwise to 60 s."""
     misfire_window_s: NotRequired[timedelta | float | str | None]
     """Skip missed ticks older than this many seconds, whatever the misfire policy."""
     max_runs: NotRequired[int | None]

@@ -192,7 +192,8 @@ def _create_run(ctx: ApplyContext, job: Job, tick: FireRun, first_ms: int) -> No
         if run.state is RunState.QUEUED or tick.due_ms != first_ms or not may_release_early(ctx, job, run):
             create(ctx, run)
         else:
-            early = replace(run, state=RunState.QUEUED, lane=lane_of(ctx, job), rearm_release_ms=run.release_ms)
+            lane = lane_of(ctx, job, run.priority)
+            early = replace(run, state=RunState.QUEUED, lane=lane, rearm_release_ms=run.release_ms)
             activate(ctx, create(ctx, early))
     else:
         refire(ctx, job, before, run)

@@ -68,6 +68,9 @@ def _apply(ctx: ApplyContext, item: RescheduleItem) -> str:
         if not restore_job(ctx, job):
             return "name_taken"
         job = replace(job, deleted_ms=None, is_completed=False)
+    if item.default_grace_s is not None:
+        job = replace(job, misfire_grace_s=item.default_grace_s, has_long_default_grace=True)
+        ctx.put_job(job)
     if item.action in ("move", "rewind"):
         job, stored_ms = _correct(ctx, job, item), item.next_ms
     _redate_runs(ctx, job, item, stored_ms)

@@ -4,8 +4,13 @@ A conversion of the data stops the whole cluster. That is Horae's own doing, so 
 the ticks that fall due meanwhile starts when the cluster is back.
 """
 
+from statemachine.model.job_spec import GRACE_DEFAULT_MIN_S
 from statemachine.model.records import Downtime, Job
 
+BELATED_AFTER_MS = round(GRACE_DEFAULT_MIN_S * 1000)
+"""A tick that is fired later than this, and runs only because its default grace is longer, is *belated*."""
+BELATED_PRIORITY = 0
+"""An outage can leave two hours of belated ticks, which must not delay the punctual ones."""
 DOWNTIME_MS_MAX = 3_600_000
 """A cluster that was stopped for longer had an ordinary outage. Running all its ticks would flood the targets."""
 DOWNTIME_MARGIN_MS = 60_000

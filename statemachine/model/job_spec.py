@@ -70,6 +70,8 @@ KeepDays = Annotated[
     ),
 ]
 LATE_DEFAULT_S = 60.0
+GRACE_DEFAULT_MIN_S = 60.0
+GRACE_DEFAULT_MAX_S = 7200.0
 
 
 class Notify(msgspec.Struct, frozen=True, kw_only=True):
@@ -340,8 +342,14 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     ] = "skip"
     misfire_grace_s: Annotated[
         float,
-        doc("Seconds a tick may be late before it is missed or overdue.", "Misfire grace (s)", ge=0, le=366 * DAY_S),
-    ] = 60.0
+        doc(
+            "Seconds a tick may be late before it is missed or overdue. Defaults to half the schedule's shortest gap, "
+            "from 60 s to two hours, if the misfire policy is `skip`, and otherwise to 60 s.",
+            "Misfire grace (s)",
+            ge=0,
+            le=366 * DAY_S,
+        ),
+    ] = GRACE_DEFAULT_MIN_S
     misfire_window_s: Annotated[
         float | None,
         doc(
@@ -501,6 +509,7 @@ class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True)
     max_retries: Annotated[int | None, field_doc(JobSpec, "max_retries")] = None  # type: ignore[assignment]
     priority: Annotated[int | Literal["low", "normal", "high"], field_doc(JobSpec, "priority")] = 5  # type: ignore[assignment]
     misfire_policy: Annotated[MisfirePolicy | None, field_doc(JobSpec, "misfire_policy")] = None  # type: ignore[assignment]
+    misfire_grace_s: Annotated[float | None, field_doc(JobSpec, "misfire_grace_s")] = None  # type: ignore[assignment]
     interval_mode: Annotated[IntervalMode | None, field_doc(JobSpec, "interval_mode")] = None  # type: ignore[assignment]
     runs_used: Annotated[
         int,

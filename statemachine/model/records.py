@@ -13,7 +13,16 @@ import msgspec
 
 from statemachine.model.cluster_version import OMIT_DEFAULT, since
 from statemachine.model.fields import doc
-from statemachine.model.job_spec import DeliveryMode, JobSpec, KeepDays, KeepRuns, Notify, NotifyEvent, OverlapPolicy
+from statemachine.model.job_spec import (
+    GRACE_DEFAULT_MIN_S,
+    DeliveryMode,
+    JobSpec,
+    KeepDays,
+    KeepRuns,
+    Notify,
+    NotifyEvent,
+    OverlapPolicy,
+)
 from statemachine.model.limits import (
     CAUSE_LENGTH_MAX,
     DESTINATION_DOWN_MS,
@@ -252,6 +261,16 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     moves: Annotated[TickMoves | None, OMIT_DEFAULT] = None
     """Set if the job has `move_ticks`, or if its timeline may still have moved ticks."""
     sealed: SealedTexts = ()
+    has_long_default_grace: Annotated[bool, since(8)] = False
+    """True if `misfire_grace_s` exceeds a minute, and follows from the schedule (node/policy/default_grace.py)."""
+    has_own_short_grace: Annotated[bool, since(8)] = False
+    """True if the user has set `misfire_grace_s` to a minute, which would otherwise count as the default."""
+
+    @property
+    def own_grace_s(self) -> float | None:
+        """Return the `misfire_grace_s` that the user has set, if any."""
+        is_short_default = self.misfire_grace_s == GRACE_DEFAULT_MIN_S and not self.has_own_short_grace
+        return None if is_short_default or self.has_long_default_grace else self.misfire_grace_s
 
     @property
     def target_type(self) -> str:
@@ -896,6 +915,8 @@ class TickCheck(Record, frozen=True, kw_only=True):
     """The number of steps of the cluster's time."""
     tzdata: Annotated[str, msgspec.Meta(max_length=WORD_LENGTH_MAX)]
     """The members' version of the time zone data, or "" if they differed."""
+    cluster_version: Annotated[int, since(8)] = 7
+    """A new version can bring new rules, such as the default grace."""
 
 
 class TimerEntry(Record, frozen=True, kw_only=True):

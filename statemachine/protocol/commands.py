@@ -241,6 +241,8 @@ class RescheduleItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True)
     """New instants for the local times of the job, in a rewind."""
     detail: Reason | None = None
     """The text of a report."""
+    default_grace_s: Annotated[Annotated[float, Meta(ge=0, le=86_400)] | None, since(8)] = None
+    """The long default grace of a job that was saved without it. The job keeps its version."""
 
 
 class Reschedule(Command, frozen=True, kw_only=True, tag="reschedule"):

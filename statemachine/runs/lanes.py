@@ -21,14 +21,14 @@ from statemachine.store.tasks import TASK_KIND, is_task_run, task_lane
 _CODES = {kind: code for code, kind in enumerate(TARGET_TYPES)}
 
 
-def lane_of(ctx: ApplyContext, job: Job) -> bytes:
-    """Return the lane for a run of this job."""
+def lane_of(ctx: ApplyContext, job: Job, priority: int) -> bytes:
+    """Return the lane for a run of this job that has this priority."""
     flags = _CODES[job.target.__struct_config__.tag]  # type: ignore[index]
     if type(job.target) is TaskTarget:
-        return task_lane(job.priority, job.target)
+        return task_lane(priority, job.target)
     if flags and ctx.targets.is_slow(job):
         flags |= LANE_SLOW
-    return _lane(ctx, job.priority, flags, job.run_on)
+    return _lane(ctx, priority, flags, job.run_on)
 
 
 def taker_of(lane: bytes) -> WaitsFor:
@@ -40,7 +40,7 @@ def waiting_fields(ctx: ApplyContext, run: Run) -> dict[str, Any]:
     """Return the current `lane` and `run_on` of a run. A run of an older job version keeps its own requirements."""
     job = ctx.job(run.job_id)
     if job is not None and job.version == run.job_version:
-        lane, run_on = lane_of(ctx, job), job.run_on
+        lane, run_on = lane_of(ctx, job, run.priority), job.run_on
     else:
         # The dispatcher updates a task's outdated run, because the old task may have no worker.
         flags = run.lane[1] & (KIND_MASK | LANE_SLOW) if run.lane and not is_task_run(run) else 0

@@ -41,6 +41,7 @@ SERVER_FIELDS = frozenset(
         "stats",
         "notification_failures",
         "effective",
+        "effective_misfire_grace_s",
         "dropped_runs",
         "already_started",
         "warnings",

@@ -41,7 +41,14 @@ from statemachine.runs.scopes import (
     read_blockers,
 )
 from statemachine.runs.supersede import is_superseded, supersede
-from statemachine.runs.ticks.misfires import can_catch_up, is_missed, is_skipped_by_resume, may_misfire, misfire_reason
+from statemachine.runs.ticks.misfires import (
+    can_catch_up,
+    demote_if_belated,
+    is_missed,
+    is_skipped_by_resume,
+    may_misfire,
+    misfire_reason,
+)
 from statemachine.runs.ticks.overdue import clear_overdue_ticks, give_way, is_overdue
 from statemachine.runs.ticks.rows import pinned_node
 from statemachine.store.apply_context import ApplyContext
@@ -116,9 +123,9 @@ def _oldest_active_runs(ctx: ApplyContext, scope: str) -> list[Run]:
 
 
 def end_if_stale(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    """End a queued tick that is missed or gives way, or make it catch up in order. Return whether it has changed."""
+    """End a queued tick that is missed or gives way, or move a late one back. Return whether it has changed."""
     if not is_missed(ctx, job, run):
-        return give_way(ctx, job, run)
+        return give_way(ctx, job, run) or demote_if_belated(ctx, job, run)
     if reason := misfire_reason(ctx, job, run):
         skip(ctx, run, reason)
         return True

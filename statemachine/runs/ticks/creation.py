@@ -9,6 +9,7 @@ from operator import attrgetter
 
 import msgspec
 
+from statemachine.model.grace import BELATED_AFTER_MS, BELATED_PRIORITY
 from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import JITTER_AHEAD_MAX_MS
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState, has_concurrency_limit
@@ -40,6 +41,8 @@ def scheduled_run(
     is_successor = due_ms == job.run_at_ms and (job.inherited_ms is not None or has_earlier_run(ctx, job))
     must_wait = catch_up or is_successor or _needs_release(ctx, job, due_ms, release_ms)
     policy = attempt_policy(job)
+    is_belated = job.has_long_default_grace and ctx.now_ms - release_ms > BELATED_AFTER_MS
+    priority = BELATED_PRIORITY if is_belated else job.priority
     run = Run(  # Python passes at most 15 keywords without building a dict, which takes three times as long.
         run_id=run_id,
         job_id=job.job_id,
@@ -48,13 +51,13 @@ def scheduled_run(
         kind=RunKind.SCHEDULED,
         due_ms=due_ms,
         release_ms=release_ms,
-        priority=job.priority,
+        priority=priority,
         state=RunState.SCHEDULED if must_wait else RunState.QUEUED,
         attempts_max=policy["attempts_max"],
         delivery=policy["delivery"],
         commit_start=policy["commit_start"],
         created_ms=ctx.now_ms,
-        lane=b"" if must_wait else lane_of(ctx, job),
+        lane=b"" if must_wait else lane_of(ctx, job, priority),
         run_on=job.run_on,
     )
     if release_ms != due_ms:

@@ -7,9 +7,14 @@ the result. If the cluster is down from 01:59:58 to 09:00, the tick at 02:00 is 
 from collections.abc import Iterator
 from itertools import islice
 
+from msgspec.structs import replace
+
+from statemachine.model.grace import BELATED_AFTER_MS, BELATED_PRIORITY
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, NEARBY_TICKS_MAX
 from statemachine.model.misfire_policy import MISSED, misfire_window_ms, reason_to_skip
 from statemachine.model.records import Job, Run, RunState, SkipReason
+from statemachine.runs.lanes import waiting_fields
+from statemachine.runs.lifecycle import move_times
 from statemachine.runs.ticks.rows import runs_after
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import read_cluster_pauses, read_outages
@@ -31,8 +36,23 @@ def is_skipped_by_resume(ctx: ApplyContext, run: Run) -> bool:
 
 def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether the cluster was down or paused from before the tick was due until after its grace."""
+    return _was_interrupted(ctx, run, ctx.grace_ms(job, run.first_release_ms))
+
+
+def demote_if_belated(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Put a queued tick behind the punctual ones if only its default grace saves it. Return whether it has moved."""
+    if not job.has_long_default_grace or run.priority == BELATED_PRIORITY:
+        return False
+    was_fired_belated = may_misfire(run) and run.created_ms - run.first_release_ms > BELATED_AFTER_MS
+    if not (was_fired_belated or _was_interrupted(ctx, run, BELATED_AFTER_MS)):
+        return False
+    demoted = replace(run, priority=BELATED_PRIORITY)
+    move_times(ctx, run, replace(demoted, **waiting_fields(ctx, demoted)))
+    return True
+
+
+def _was_interrupted(ctx: ApplyContext, run: Run, grace_ms: int) -> bool:
     release_ms = run.first_release_ms
-    grace_ms = ctx.grace_ms(job, release_ms)
     if ctx.now_ms - release_ms <= grace_ms or not may_misfire(run):
         return False
     due_ms = max(release_ms, run.created_ms)  # The ticker has judged the time before it fired the tick.

@@ -1,5 +1,6 @@
 """The order and the limit of the queue of due ticks."""
 
+from itertools import product
 from math import inf
 
 import pytest
@@ -74,3 +75,12 @@ def test_a_queue_that_one_team_has_filled_takes_the_tick_of_another(monkeypatch:
     queue = queue_of(*ticks, *ticks)
     assert (len(queue), queue.urgent.has_overflowed) == (5, True)
     assert "S" in [tick.job_id for tick in drain(queue, 11, cost=TURN_COST)[:2]]
+
+
+def test_ticks_that_an_outage_has_left_give_way_but_are_not_starved() -> None:
+    queue = TickQueue()
+    queue.urgent_until_ms, queue.urgent.belated_before_ms = 100_000, 40_000
+    for due_ms, number in product((10, 100_000), range(70)):
+        queue.add(DueTick(due_ms, 0, f"{due_ms}-{number}", 1, "t", 0))
+    is_late = [tick.due_ms == 10 for tick in drain(queue, 100_000)]
+    assert (sum(is_late[:80]), is_late[80:]) == (10, [True] * 60)
