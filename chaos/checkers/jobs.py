@@ -40,7 +40,7 @@ from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import FINAL_STATES, Job, Run, RunState
 from statemachine.model.targets import HttpTarget
 
-_DEFAULTED = ("tz", "timeout_s", "misfire_policy", "interval_mode")
+_DEFAULTED = ("tz", "timeout_s", "misfire_policy", "misfire_grace_s", "interval_mode")
 """Fields that the server chooses when the request omits them."""
 
 
