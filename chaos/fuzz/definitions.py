@@ -198,5 +198,6 @@ PROGRESS_FIELDS: dict[str, Callable[[Draw], Any]] = {
     "runs_used": _one_of(1, 2),
     "finished": _one_of(True),
     "previous_success_due_at": _one_of(POSITION),
+    "hash_seed": _one_of("moved"),
 }
 """The generators of the fields that only a new job can use."""

@@ -40,11 +40,12 @@ class Model:
 class Job:
     def __init__(self, model: Model, changes: list[JobChanged], lives: list[Lifetime]) -> None:
         self.job_id = changes[0].job_id
-        self.name = latest_state(model.history).jobs[self.job_id].name
+        record = latest_state(model.history).jobs[self.job_id]
+        self.name = record.name
         self.history, self.conditions, self.calendars = model.history, model.conditions, model.calendars
         self.uncertainty, self.step_s = model.uncertainty, model.uncertainty.step_s
         self.timeline = Timeline(self.history, self.conditions, self.uncertainty, changes)
-        self.ticks = Ticks(self.history, self.job_id, self.timeline, self._known_ticks_s(lives))
+        self.ticks = Ticks(self.history, record.seed, self.timeline, self._known_ticks_s(lives))
         self.lives = lives
         self.runs = [life for life in lives if not life.is_parent and life.run.until_ms is None]
         """The lifetimes that can have attempts. "With `all_nodes`, the rules for runs apply to each node"."""

@@ -37,10 +37,10 @@ class Ticks:
     to the last, whatever the error of the clocks.
     """
 
-    def __init__(self, history: History, job_id: str, timeline: Timeline, known_s: Sequence[float]) -> None:
+    def __init__(self, history: History, seed: str, timeline: Timeline, known_s: Sequence[float]) -> None:
         self._exists_from_s = min([timeline.created.latest_s, *known_s])
         self._exists_until_s = max(known_s, default=-inf)
-        self._history, self._job_id, self._timeline = history, job_id, timeline
+        self._history, self._seed, self._timeline = history, seed, timeline
         self._schedules = {version: self._schedule(version) for version in timeline.versions}
         self.by_time: dict[int, Tick] = {}
         for tick in (*self._scheduled_ticks(), *self._one_off_ticks()):
@@ -80,7 +80,7 @@ class Ticks:
             return {}
         until_s = min(version.end.latest_s, history.end_s) + AHEAD_S + definition.jitter_s
         times_ms = sorted(job_ticks(definition, history.wall_ms(version.start.earliest_s), history.wall_ms(until_s)))
-        return jitters_s(self._job_id, definition.jitter_s, times_ms)
+        return jitters_s(self._seed, definition.jitter_s, times_ms)
 
     def _scheduled_ticks(self) -> Iterator[Tick]:
         """Rule: "A job's ticks follow from its timeline: its schedules, each from the edit that set it"."""
@@ -107,7 +107,7 @@ class Ticks:
             time = Span(max(at_s, set_at.earliest_s), max(at_s, set_at.latest_s))
             if time.earliest_s <= min(replaced.latest_s, self._history.end_s + AHEAD_S):
                 definitions = (one.definition for one in self._timeline.during(*time) if one in stretch)
-                offsets_s = [stable_jitter_ms(self._job_id, one.jitter_s) / 1000 for one in definitions]
+                offsets_s = [stable_jitter_ms(self._seed, one.jitter_s) / 1000 for one in definitions]
                 due = Span(at_s + min(offsets_s), at_s + max(offsets_s))
                 is_moved = bool(following) and following[0].definition.run_at_ms is not None
                 kinds = frozenset({"run_at", "schedule"} if following and not is_moved else {"run_at"})
@@ -115,9 +115,9 @@ class Ticks:
                 yield Tick(at_ms, time, due, time.latest_s < replaced.earliest_s, kinds, moved_s)
 
 
-def jitters_s(job_id: str, jitter_s: float, times_ms: list[int]) -> dict[int, float]:
+def jitters_s(seed: str, jitter_s: float, times_ms: list[int]) -> dict[int, float]:
     """Map consecutive ticks to their jitter: "the job's fixed offset, modulo the gap to the schedule's next tick"."""
-    offset_ms = stable_jitter_ms(job_id, jitter_s)
+    offset_ms = stable_jitter_ms(seed, jitter_s)
     jitters = dict.fromkeys(times_ms, offset_ms / 1000)
     for at_ms, next_ms in pairwise(times_ms):
         jitters[at_ms] = offset_ms % (next_ms - at_ms) / 1000

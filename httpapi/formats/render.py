@@ -15,7 +15,17 @@ from node.interface.cluster import ClusterView
 from node.interface.dead_runs import DeadGroups
 from node.interface.edits import Step
 from node.interface.explanations import Explanation, Verdict
-from node.interface.jobs import JobChanged, JobCreated, JobDeleted, JobValidated, JobView, Preview, Upcoming, job_state
+from node.interface.jobs import (
+    JobChanged,
+    JobCreated,
+    JobDeleted,
+    JobValidated,
+    JobView,
+    Preview,
+    Upcoming,
+    job_state,
+    seed_in_use,
+)
 from node.interface.runs import Heartbeat, RunCancelled
 from node.policy.resources import days_of
 from node.service.backfills import BackfillPlan, BackfillView
@@ -96,7 +106,9 @@ def job(view: JobView) -> Json:
         "runs_used": view.runs_used,
         "finished": view.finished,
         "previous_success_due_at": rfc3339_or_none(view.previous_success_ms),
+        "hash_seed": seed_in_use(record),
         "version": record.version,
+        "next_tick_at": rfc3339_or_none(view.next_tick_ms),
         "next_run_at": rfc3339_or_none(view.next_run_ms),
         "created_at": rfc3339(record.created_ms),
         "updated_at": rfc3339(record.updated_ms),

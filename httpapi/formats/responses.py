@@ -232,7 +232,11 @@ class JobResponse(JobSpec, frozen=True, kw_only=True):
     previous_success_due_at: Annotated[
         Instant | None, doc("The position of an incremental job, or null. With `all_nodes`, each node has its own.")
     ]
+    hash_seed: Annotated[
+        str | None, doc("The text from which `H` values and the jitter are derived, if there are any.")
+    ]
     version: Version
+    next_tick_at: Annotated[Instant | None, doc("The tick of the next run: `next_run_at` without the jitter.")]
     next_run_at: NextRunAt
     created_at: CreatedAt
     updated_at: UpdatedAt

@@ -1,5 +1,6 @@
 """Job filters, views and listings."""
 
+import re
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
@@ -20,6 +21,7 @@ ResumeFrom = Literal["now", "paused_at"]
 JobSort = Literal["name", "-name", "next_run_at"]
 JobState = Literal["active", "paused", "quarantined"]
 LABEL_FILTERS_MAX = 8
+_HASHED_VALUE = re.compile(r"\b[Hh]\b")
 
 
 class JobName(NamedTuple):
@@ -50,6 +52,11 @@ def has_interval_mode(expressions: Sequence[str], tz: str, *, has_start: bool) -
             if "@every" in (lower := text.lower()) and (has_start or lower.rstrip().endswith(("d", "w"))):
                 return True
     return False
+
+
+def seed_in_use(job: Job) -> str | None:
+    """Return a job's seed if its times depend on it."""
+    return job.seed if job.jitter_s or any(map(_HASHED_VALUE.search, job.expressions)) else None
 
 
 def has_labels(labels: Mapping[str, str], wanted: Sequence[tuple[str, str | None]]) -> bool:
@@ -118,6 +125,8 @@ class JobView:
 
     job: Job
     next_run_ms: int | None
+    next_tick_ms: int | None = None
+    """The tick of that run, which is earlier by the jitter."""
     stats: JobStats = field(default_factory=JobStats)
     health: Health = "new"
     last_error: JobError | None = None

@@ -116,7 +116,7 @@ def _unfired_parts(old: Job, cursor_ms: int, edit_ms: int) -> Iterator[EarlierSc
     for one in (*(old.earlier_schedules or ()), current):
         after_ms = max(one.after_ms, cursor_ms - 1)
         with suppress(InvalidSchedule):
-            if period_of(old.job_id, one).schedule.between(after_ms, one.until_ms, 1):
+            if period_of(old.seed, one).schedule.between(after_ms, one.until_ms, 1):
                 yield one._replace(after_ms=after_ms)
 
 
@@ -175,7 +175,7 @@ def _may_have_fired(view: ReadView, old: Job, at_ms: int, cursor_ms: int, now_ms
     if history.versions[0].version > 1 and at_ms <= history.from_ms + ahead_ms:
         return True  # The definitions of that time are no longer stored.
     try:
-        if any(period_of(old.job_id, one).has_tick(at_ms) for one in _unfired_parts(old, cursor_ms, now_ms)):
+        if any(period_of(old.seed, one).has_tick(at_ms) for one in _unfired_parts(old, cursor_ms, now_ms)):
             return False
         for job, successor in zip_longest(history.versions, history.versions[1:]):
             until_ms = now_ms if successor is None else successor.updated_ms + ahead_ms

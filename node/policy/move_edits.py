@@ -20,7 +20,7 @@ def with_first_moves(view: ReadView, job: Job) -> Job:
     job = with_calendars(view, job, TickMoves())
     if job.first_due_ms is None:  # It was created as finished.
         return with_calendars(view, job, TickMoves(since_ms=job.created_ms))
-    return replace(job, first_due_ms=schedule_of(job).next(job.created_ms))
+    return replace(job, first_due_ms=schedule_of(job).next(job.ticks_after_ms))
 
 
 def with_calendars(view: ReadView, job: Job, moves: TickMoves | None) -> Job:

@@ -61,7 +61,7 @@ def preview(
         excluded_ms=excluded_ms,
         description=schedule.describe(),
         special=[change.description for change in schedule.clock_changes(from_ms, from_ms + CLOCK_CHANGE_HORIZON_MS)],
-        jitter_ms=0 if job is None else stable_jitter_ms(job.job_id, job.jitter_s),
+        jitter_ms=0 if job is None else stable_jitter_ms(job.seed, job.jitter_s),
     )
 
 
@@ -70,8 +70,8 @@ def _schedule_for(job: Job, spec: ScheduleSpec) -> Schedule:
     if type(spec) is ScheduleSpec:
         spec = with_moves_of(job, spec)
     if job.move_ticks is not None:
-        check_movable(spec, job.job_id)
-    return compile_ticks(spec, job.job_id)
+        check_movable(spec, job.seed)
+    return compile_ticks(spec, job.seed)
 
 
 def _partition(schedule: Schedule, excluded: ExcludedDays, at_ms: int, count: int) -> tuple[list[int], list[int]]:

@@ -104,10 +104,10 @@ def timeline_of(job: Job) -> Timeline:
     A timeline says nothing about the time before the job's cursor, so a single schedule needs no start.
     """
     schedule = schedule_of(job)
-    offset_ms = stable_jitter_ms(job.job_id, job.jitter_s)
+    offset_ms = stable_jitter_ms(job.seed, job.jitter_s)
     if not job.earlier_schedules:
         return Timeline((Period(schedule, offset_ms),), schedule)
-    earlier = [period_of(job.job_id, one) for one in job.earlier_schedules]
+    earlier = [period_of(job.seed, one) for one in job.earlier_schedules]
     periods: list[Period] = []
     for period in (*earlier, Period(schedule, offset_ms, job.ticks_after_ms)):
         periods.append(_without_shared_tick(period, periods))
@@ -123,10 +123,10 @@ def _without_shared_tick(period: Period, earlier: Sequence[Period]) -> Period:
     return period
 
 
-def period_of(job_id: str, earlier: EarlierSchedule) -> Period:
+def period_of(seed: str, earlier: EarlierSchedule) -> Period:
     """Compile one of a job's earlier schedules."""
-    schedule = compile_ticks(earlier_spec(earlier), job_id)
-    return Period(schedule, stable_jitter_ms(job_id, earlier.jitter_s), earlier.after_ms, earlier.until_ms)
+    schedule = compile_ticks(earlier_spec(earlier), seed)
+    return Period(schedule, stable_jitter_ms(seed, earlier.jitter_s), earlier.after_ms, earlier.until_ms)
 
 
 def earlier_spec(earlier: EarlierSchedule) -> ScheduleSpec:
@@ -135,15 +135,15 @@ def earlier_spec(earlier: EarlierSchedule) -> ScheduleSpec:
     return json.decode(earlier.spec, type=ScheduleSpec) if is_plain else spec
 
 
-def compile_ticks(spec: ScheduleSpec, job_id: str) -> Schedule:
+def compile_ticks(spec: ScheduleSpec, seed: str) -> Schedule:
     """Compile a schedule, with its moved ticks if it has any. Raise InvalidSchedule."""
-    return compile_moving(spec, job_id) if type(spec) is MovingSpec else compile_schedule(spec, job_id)
+    return compile_moving(spec, seed) if type(spec) is MovingSpec else compile_schedule(spec, seed)
 
 
 def schedule_of(job: Job) -> Schedule:
     """Compile a job's current schedule, without regard to the time at which it was set."""
     spec = spec_of(job)
-    return compile_moving(spec, job.job_id) if type(spec) is MovingSpec else compile_schedule(spec, job.job_id)
+    return compile_moving(spec, job.seed) if type(spec) is MovingSpec else compile_schedule(spec, job.seed)
 
 
 def without_edits(job: Job) -> Job:

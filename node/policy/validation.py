@@ -39,6 +39,7 @@ from statemachine.model.limits import (
     ARGS_BYTES_MAX,
     CALENDAR_NAME_LENGTH_MAX,
     CLOCK_SKEW_MAX_MS,
+    DAY_S,
     NAME_LENGTH_MAX,
     TEAM_LENGTH_MAX,
     TIME_MS_MAX,
@@ -51,6 +52,8 @@ DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
 """Default retries by delivery mode. `at_most_once` gets none, because a failed attempt may still have had an effect."""
 TZ_WITHOUT_WALL_TIMES = "UTC"
 """Time zone of a job whose times do not depend on one. Other jobs must set `tz`: a guess could fire at a wrong hour."""
+PAST_DAYS_MAX = 366
+"""Limit for `first_tick_at`, because a node counts or runs every tick since then."""
 _read_spec = non_default_reader(JobRequest, JobSpec.__struct_fields__)
 _TIME_FIELDS: tuple[TimeField, ...] = get_args(TimeField)
 WHOLE_MS_CHARACTERS = len("2026-01-01T00:00:00.000")
@@ -78,7 +81,7 @@ def admit(
 ) -> Job:
     """Return the job for a request or, with `before`, its next version. Raises Invalid with every field error.
 
-    The job's timeline starts now. For an update, edits.py adds the earlier part.
+    The job's timeline starts now, or at `first_tick_at`. For an update, edits.py adds the earlier part.
     """
     over_limit = limit_errors(request)
     errors = _name_errors(request, dict(over_limit) if over_limit else ())
@@ -106,7 +109,9 @@ def admit(
     if before is None and request.previous_success_due_at is not None:
         errors += _position_errors(request, now_ms)
     args = _encode_args(request.args, errors)
-    times = _parse_times(request, job_id, now_ms, errors, before)
+    hash_seed = request.hash_seed if before is None else before.hash_seed
+    start_ms = _start_ms(request, now_ms, errors) if before is None and request.first_tick_at else now_ms
+    times = _parse_times(request, hash_seed or job_id, start_ms, errors, before)
     if errors or over_limit or times is None:
         raise Invalid(errors=field_errors(errors, dict(over_limit).items()))
     spec, schedule, first_due_ms = times
@@ -139,8 +144,23 @@ def admit(
         created_ms=now_ms if before is None else before.created_ms,
         updated_ms=now_ms,
         first_due_ms=first_due_ms,
-        ticks_after_ms=now_ms if first_due_ms is None else min(now_ms, first_due_ms - 1),
+        ticks_after_ms=now_ms if first_due_ms is None else min(start_ms, first_due_ms - 1),
+        hash_seed=hash_seed,
     )
+
+
+def _start_ms(request: JobRequest, now_ms: int, errors: list[ErrorAt]) -> int:
+    """Return the time after which a new job with `first_tick_at` has ticks, or add to `errors`."""
+    try:
+        first_ms = _bound_ms("first_tick_at", request.first_tick_at or "", request.tz or TZ_WITHOUT_WALL_TIMES)
+    except InvalidSchedule as error:
+        errors.append(_error_at(error))
+        return now_ms
+    if request.finished:
+        return now_ms
+    if request.schedule is not None and now_ms - first_ms > PAST_DAYS_MAX * DAY_S * 1000:
+        errors.append(("first_tick_at", f"is more than {PAST_DAYS_MAX} days ago; remove it, and use a backfill"))
+    return min(now_ms, max(first_ms - 1, 0))
 
 
 def position_ms(request: JobRequest) -> int | None:
@@ -314,6 +334,9 @@ def _parse_times(
             return spec, schedule, None
         if before is None and request.finished:
             return spec, schedule, schedule.next(now_ms)
+        if before is None and request.first_tick_at and request.move_ticks:
+            # Only a moved tick may be left. move_edits.py finds it.
+            return spec, schedule, schedule.next(now_ms) or now_ms + 1
         return spec, schedule, _first_due_ms(request, schedule, spec, now_ms)
     except InvalidSchedule as error:
         errors.append(_error_at(error))

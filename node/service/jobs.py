@@ -852,12 +852,13 @@ def job_view(view: ReadView, job: Job) -> JobView:
         next_ms = None if tick_ms is None else due_ms_of(job, tick_ms)
     except Exception as error:  # One broken job must not fail every list that contains it.
         contain("schedule", f"job {job.job_id}", error)
-        next_ms = None
+        next_ms = tick_ms = None
     stats, health = view.job_stats(job.job_id), view.job_health(job)
     cause = view.last_error(job.job_id, health, stats)
     return JobView(
         job=job,
         next_run_ms=next_ms,
+        next_tick_ms=tick_ms,
         stats=stats,
         health=health,
         last_error=with_waiting_cause(view, cause),

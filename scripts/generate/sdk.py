@@ -24,7 +24,7 @@ PACKAGE = ROOT / "sdk" / "horae_sdk"
 _SCALARS = {"string": "str", "integer": "int", "number": "float", "boolean": "bool", "null": "None"}
 _NOT_TASK_OPTIONS = {
     *("name", "team", "schedule", "run_at", "run_in", "target", "args", "source", "all_nodes", "run_on"),
-    *("idempotency_key", "runs_used", "finished", "previous_success_due_at"),
+    *("idempotency_key", "runs_used", "finished", "previous_success_due_at", "first_tick_at", "hash_seed"),
 }
 _TO_SYNC = {
     r"import asyncio\n": "import os\nimport threading\nimport time\n",

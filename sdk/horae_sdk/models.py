@@ -1687,8 +1687,12 @@ class JobResponse(TypedDict):
     """True if the job has no tick left."""
     previous_success_due_at: str | None
     """The position of an incremental job, or null. With `all_nodes`, each node has its own."""
+    hash_seed: str | None
+    """The text from which `H` values and the jitter are derived, if there are any."""
     version: int
     """Version, incremented by every change. It is also the `ETag`."""
+    next_tick_at: str | None
+    """The tick of the next run: `next_run_at` without the jitter."""
     next_run_at: str | None
     """Start of the next run, after its jitter, or null if there is none."""
     created_at: str
@@ -1856,8 +1860,12 @@ class JobChangedResponse(TypedDict):
     """True if the job has no tick left."""
     previous_success_due_at: str | None
     """The position of an incremental job, or null. With `all_nodes`, each node has its own."""
+    hash_seed: str | None
+    """The text from which `H` values and the jitter are derived, if there are any."""
     version: int
     """Version, incremented by every change. It is also the `ETag`."""
+    next_tick_at: str | None
+    """The tick of the next run: `next_run_at` without the jitter."""
     next_run_at: str | None
     """Start of the next run, after its jitter, or null if there is none."""
     created_at: str
@@ -2071,6 +2079,12 @@ class JobRequest(TypedDict):
     previous_success_due_at: NotRequired[datetime | str | None]
     """First value of `${run:previous_success_due_at}`, to continue a job from another cluster. Updates ignore
     it."""
+    first_tick_at: NotRequired[datetime | str | None]
+    """Give a new job its past ticks from this time on, to continue a job from another cluster. The misfire policy
+    applies to them. Updates ignore it."""
+    hash_seed: NotRequired[str | None]
+    """Text from which `H` values and the jitter are derived. Defaults to the job's ID. Set it to keep the times of
+    a job from another team or cluster. Updates ignore it."""
     idempotency_key: NotRequired[str | None]
     """Repeating a request with the same key and body within 7 days returns the same job."""
 

@@ -35,6 +35,7 @@ from statemachine.model.targets import SigningSecret, Target
 
 TIMEOUT_S_MAX = 366.0 * DAY_S
 SOURCE_LENGTH_MAX = 512
+HASH_SEED_LENGTH_MAX = 64
 DEFAULT_TEAM = "default"
 
 OverlapPolicy = Literal["allow", "skip", "queue_one", "queue_all", "replace"]
@@ -530,6 +531,24 @@ class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True)
         doc(
             "First value of `${run:previous_success_due_at}`, to continue a job from another cluster. "
             "Updates ignore it."
+        ),
+        OMIT_DEFAULT,
+    ] = None
+    first_tick_at: Annotated[
+        str | None,
+        doc(
+            "Give a new job its past ticks from this time on, to continue a job from another cluster. The misfire "
+            "policy applies to them. Updates ignore it."
+        ),
+        OMIT_DEFAULT,
+    ] = None
+    hash_seed: Annotated[
+        str | None,
+        doc(
+            "Text from which `H` values and the jitter are derived. Defaults to the job's ID. Set it to keep the "
+            "times of a job from another team or cluster. Updates ignore it.",
+            min_length=1,
+            max_length=HASH_SEED_LENGTH_MAX,
         ),
         OMIT_DEFAULT,
     ] = None

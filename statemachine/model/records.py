@@ -265,6 +265,13 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     """True if `misfire_grace_s` exceeds a minute, and follows from the schedule (node/policy/default_grace.py)."""
     has_own_short_grace: Annotated[bool, since(8)] = False
     """True if the user has set `misfire_grace_s` to a minute, which would otherwise count as the default."""
+    hash_seed: Annotated[str | None, doc("Seed.", max_length=HASH_SEED_LENGTH_MAX), since(8)] = None
+    """The seed of the job that this one continues. No edit changes it, so it holds for the whole timeline."""
+
+    @property
+    def seed(self) -> str:
+        """The text from which `H` values and the jitter are derived."""
+        return self.hash_seed or self.job_id
 
     @property
     def own_grace_s(self) -> float | None:

@@ -116,7 +116,7 @@ def check_job_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:
     for job_id, job in jobs.items():
         if not job["max_runs"] and not job["exclude_calendars"]:
             times_ms = sorted(job.ticks(start_ms - 1000 * job["jitter_s"], start_ms + 10_000 + 1000 * job["jitter_s"]))
-            jitters = jitters_s(job_id, job["jitter_s"], times_ms)
+            jitters = jitters_s(get(f"/v1/jobs/{job_id}")["hash_seed"] or job_id, job["jitter_s"], times_ms)
             due_ms = {tick: tick + round(1000 * jitter_s) for tick, jitter_s in jitters.items()}
             on_edge = {tick for tick in times_ms if due_ms[tick] in (start_ms, start_ms + 10_000)}
             expected = {tick for tick in times_ms if start_ms < due_ms[tick] < start_ms + 10_000}

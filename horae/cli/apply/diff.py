@@ -36,6 +36,7 @@ SERVER_FIELDS = frozenset(
         "quarantine_reason",
         "version",
         "next_run_at",
+        "next_tick_at",
         "created_at",
         "updated_at",
         "stats",
@@ -48,8 +49,8 @@ SERVER_FIELDS = frozenset(
     }
 )
 """Fields set by the server. They appear in `-o yaml` exports and are ignored on apply."""
-PROGRESS_FIELDS = ("runs_used", "finished", "previous_success_due_at")
-"""Fields that describe the work that a job has done. They apply only to a new job."""
+PROGRESS_FIELDS = ("runs_used", "finished", "previous_success_due_at", "first_tick_at", "hash_seed")
+"""Fields with which a new job continues the work of another. They do not apply to an existing job."""
 STATES = ("active", "paused")
 STAND_IN = "x" * len(PLACEHOLDER)
 PLACEHOLDER_ID = "0" * 26
@@ -79,11 +80,6 @@ class DesiredJob(msgspec.Struct, frozen=True, kw_only=True):
     def has_secret(self) -> bool:
         """Return True if the manifest has a literal credential whose change a diff cannot see."""
         return any(one.can_change_unseen for one in self.new_secrets)
-
-
-def progress_of(job: Json) -> dict[str, Any]:
-    """Return the fields that keep a new job from repeating the work of `job`."""
-    return {name: job[name] for name in PROGRESS_FIELDS if job.get(name)}
 
 
 def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:

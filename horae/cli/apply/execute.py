@@ -44,7 +44,7 @@ class Applier:
         self._planner = Planner(files=self.files, adopts=self.adopts)
         self._manifests: dict[int, DesiredJob] = {}
         self._resources: list[int] = []
-        self._knows_leftovers = False
+        self._prunes = False
         self._plans: dict[int, Plan] = {}
 
     async def read(self, client: AsyncClient) -> None:
@@ -66,9 +66,19 @@ class Applier:
         self, client: AsyncClient, elsewhere: Collection[Key | None], labels: Sequence[str]
     ) -> Leftovers:
         """Return the jobs that have left the files and are not defined `elsewhere`. Raises ManifestError."""
+        self._prunes = True
         jobs = await self._listed(client)
         self._planner.jobs |= {(job["team"], job["name"]): job for job in jobs}
         return self._leftovers(jobs, elsewhere, labels)
+
+    async def _hand_over(self, client: AsyncClient) -> None:
+        """Plan the jobs that move to another team again, because the old ones have run on since the dry run."""
+        formers = {}
+        for number, desired in self._manifests.items():
+            if former := self._planner.predecessor(desired):
+                formers[former["job_id"]] = former
+                self._plans.pop(number, None)
+        await self._planner.read_handovers(client, list(formers.values()))
 
     async def _find_predecessors(self, client: AsyncClient) -> None:
         """Find the jobs that new ones replace in another team. Without --prune, nothing else needs the leftovers."""
@@ -92,7 +102,6 @@ class Applier:
         found = find_leftovers(jobs, self.files, self.documents, defined=defined, team=self.team, labels=labels)
         counts = Counter(job["name"] for job in found.doomed)
         self._planner.leaving = {job["name"]: job for job in found.doomed if counts[job["name"]] == 1}
-        self._knows_leftovers = True
         return found
 
     async def run(self, client: AsyncClient, dry_run: DryRun | None) -> None:
@@ -101,7 +110,9 @@ class Applier:
         for number in (*self._resources, *self._manifests):
             self.results.pop(number, None)
         await apply_resources(client, self._resources, self.results, dry_run)
-        if not self._knows_leftovers:
+        if self._prunes:
+            await self._hand_over(client)
+        else:
             await self._find_predecessors(client)
         waiting = list(self._manifests)
         with progress("validating" if dry_run else "applying", len(waiting), min_total=PROGRESS_MIN_ITEMS) as advance:

@@ -7,8 +7,9 @@ from dataclasses import dataclass, field
 import msgspec
 from msgspec.structs import replace
 
-from horae.cli.apply.diff import DesiredJob, diff_job, progress_of
+from horae.cli.apply.diff import DesiredJob, diff_job
 from horae.cli.apply.file_set import FileSet
+from horae.cli.apply.handover import Handover, OpenRuns
 from horae.cli.apply.ownership import is_export, with_owner, with_remembered_state, without_repeated_state
 from horae.cli.apply.results import Result
 from horae.cli.apply.writes import (
@@ -25,7 +26,7 @@ from horae.cli.apply.writes import (
     validation_chain,
     with_finished_hint,
 )
-from horae.cli.support.api import FORBIDDEN
+from horae.cli.support.api import FORBIDDEN, for_each, if_found
 from horae.cli.support.changes import rejection_of
 from horae.cli.support.output import Json
 from horae_sdk import AsyncClient, Refused, models
@@ -59,6 +60,8 @@ class Planner:
     """The jobs that were looked up, with None for a name that is free."""
     leaving: Mapping[str, models.JobResponse] = field(default_factory=dict)
     """The jobs that will be pruned, by name. A new job of that name in another team continues their work."""
+    _handovers: dict[str, Handover] = field(default_factory=dict)
+    """The present work of the jobs that are about to be pruned, by job ID."""
     _forbidden: dict[str, Refused] = field(default_factory=dict)
 
     def forget(self, desired: DesiredJob) -> None:
@@ -124,8 +127,21 @@ class Planner:
         owned = with_owner(given, file, None, self.files, adopts=self.adopts)
         desired = self._with_remembered_state(owned, given, None)
         if former := self.predecessor(given):
-            desired = replace(desired, request=progress_of(former) | desired.request)
+            # Without --prune, the former job stays, and does its unfinished work itself.
+            handover = self._handovers.get(former["job_id"]) or Handover(job=former)
+            desired = replace(desired, request=handover.progress() | desired.request)
         return self._with_former_pause(desired, given)
+
+    async def read_handovers(self, client: AsyncClient, formers: Sequence[Json]) -> None:
+        """Read what the `formers` have done by now. Raises ClientError."""
+        jobs, runs = list[Json](), OpenRuns()
+
+        async def read(former: Json) -> None:
+            jobs.append(await if_found(client.job(former["job_id"])) or former)
+
+        await for_each(formers, read)
+        await runs.read_jobs(client, jobs)
+        self._handovers = {job["job_id"]: runs.handover(job, is_final=True) for job in jobs}
 
     def predecessor(self, given: DesiredJob) -> models.JobResponse | None:
         """Return the job of another team that has left the files, and has the name or former name of this one."""

@@ -131,3 +131,22 @@ def read_resource(document: Document) -> Resource:
     if errors:
         raise Invalid(errors=errors)
     return Resource(kind=kind, name=name, request=body, definition=definition, expects_no_pause=expects_no_pause)
+
+
+async def export_resources(client: AsyncClient, team: str | None, jobs: Sequence[Json]) -> list[Json]:
+    """Return the manifests of all teams, calendars and groups, or those of `team` and the calendars of its `jobs`."""
+    used = {name for job in jobs for name in job["exclude_calendars"]}
+    teams = [one async for one in client.all_teams() if one["version"] and team in (None, one["team"])]
+    calendars = [one async for one in client.all_calendars() if team is None or one["name"] in used]
+    groups = [one async for one in client.all_groups(team=team)]
+    return [
+        *(_manifest_of(TEAM, one["team"], one) for one in teams),
+        *(_manifest_of(CALENDAR, one["name"], one) for one in calendars),
+        *(_manifest_of(GROUP, one["name"], one) for one in groups),
+    ]
+
+
+def _manifest_of(kind: str, name: str, resource: Json) -> Json:
+    """Return the settings that are set. `paused: false` is left out, because it would report a later pause as drift."""
+    settings = {field: resource[field] for field in REQUESTS[kind].__struct_fields__}
+    return {"kind": kind, "name": name} | {k: v for k, v in settings.items() if v is not None and v is not False}

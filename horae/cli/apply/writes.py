@@ -200,7 +200,10 @@ def is_half_created(job: Json) -> bool:
 
 
 def validation_chain(desired: DesiredJob) -> Chain:
-    return Chain(desired, None, [step("validate_job", desired.definition, without_masks(desired.request))])
+    request = without_masks(desired.request)
+    if desired.state == "paused":
+        request.pop("first_tick_at", None)  # A paused job gets its times from an update, which gives it no past tick.
+    return Chain(desired, None, [step("validate_job", desired.definition, request)])
 
 
 async def validate_job(client: AsyncClient, desired: DesiredJob, dry_run: DryRun | None) -> models.JobValidatedResponse:

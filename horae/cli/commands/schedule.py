@@ -82,7 +82,7 @@ def schedule() -> None:
 @click.option(
     "--job-id",
     default="",
-    help="Job ID from which an H in a cron field is derived. For its calendars, use `horae job ticks`.",
+    help="Job ID or hash_seed from which an H in a cron field is derived. For its calendars, use `horae job ticks`.",
 )
 @click.option(
     "--dst-gap",

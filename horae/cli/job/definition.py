@@ -1,4 +1,4 @@
-"""The `horae job` commands that create, change and export the definitions of jobs."""
+"""The `horae job` commands that create and change the definitions of jobs."""
 
 from collections.abc import Sequence
 from difflib import get_close_matches
@@ -7,9 +7,7 @@ from typing import Any, cast
 import click
 
 from horae.cli.apply.report import NEW_TEAM
-from horae.cli.job.selection import Selection, selection_options
 from horae.cli.support.api import CommandFailed, call, client_options, find_job, optional
-from horae.cli.support.connection import server_option
 from horae.cli.support.effects import show_warnings
 from horae.cli.support.job_options import (
     TIMING_FLAGS,
@@ -22,22 +20,12 @@ from horae.cli.support.job_options import (
 )
 from horae.cli.support.options import job_argument, key_option, team_option, version_option
 from horae.cli.support.output import Json, format_next_run, sanitize, show
-lazy from executor.base.run_values import names_in, texts_with_run_values
-lazy from horae.cli.apply.diff import progress_of
 lazy from horae.cli.apply.writes import TRIES_MAX, VERSION_CONFLICT, format_errors
 lazy from horae.cli.job.edit_session import EditSession
-lazy from horae.cli.job.manifest import Outcome, change_job, definition_of, manifest_of, masked_paths, show_outcome
-lazy from horae.cli.support.manifests import dump_yaml
+lazy from horae.cli.job.manifest import Outcome, change_job, definition_of, manifest_of, show_outcome
 lazy from horae_sdk import AsyncClient, Refused
 lazy from horae_sdk.models import JobRequest
 lazy from node.interface.errors import Invalid
-lazy from node.interface.jobs import has_interval_mode
-lazy from node.interface.timeouts import LONG_TIMEOUTS_S
-
-NODE_POSITIONS = (
-    "has a position on each node, and these are not exported. A job that this manifest creates asks for everything "
-    "since 1970. To keep the positions, restore a backup instead."
-)
 
 
 @click.command(cls=JobCommand)
@@ -237,80 +225,3 @@ def edit(server: str, output: str | None, team: str | None, job: str) -> None:
         click.echo("Edit cancelled, no changes made.", err=True)
     else:
         show_outcome(outcome, output)
-
-
-@click.command()
-@selection_options(team_selects_all=True)
-@server_option
-@click.option(
-    "-o", "--output", type=click.Choice(["yaml", "json"]), default="yaml", show_default=True, help="Output format."
-)
-def export(server: str, output: str, selection: Selection) -> None:
-    """Print jobs as manifests for `horae job apply`.
-
-    Defaults and statistics are omitted. `state: paused` and the job's progress keep a new cluster from running what
-    is paused or done. Literal credentials cannot be read back, so they appear as placeholders. Applying a placeholder
-    keeps the job's stored value, but cannot create a job. References such as ${secret:NAME} are exported as they are.
-
-    \b
-    Examples:
-      horae job export nightly-report > nightly-report.yaml
-      horae job export -l env=prod
-      horae job export --team billing
-      horae job export --all -o json
-    """
-    jobs = call(server, selection.jobs)
-    if not jobs:
-        raise CommandFailed("No jobs match the selection.")
-    manifests = [
-        manifest_of(job) | _timeout(job) | _interval_mode(job) | _pause(job) | progress_of(job) | _source(job)
-        for job in jobs
-    ]
-    if output == "json":
-        show({"items": manifests}, "json", str)
-    else:
-        show(manifests, "table", _documents)
-    masked = [(manifest, paths) for manifest in manifests if (paths := masked_paths(manifest))]
-    if masked:
-        click.echo(
-            "Warning: these credentials were exported as placeholders. Applying them keeps the stored values. To "
-            "create the jobs elsewhere, store each with `horae secret set NAME`, and write ${secret:NAME} instead.",
-            err=True,
-        )
-    for manifest, paths in masked:
-        click.echo(sanitize(f"  {manifest['team']}/{manifest['name']}: {', '.join(paths)}"), err=True)
-    for job in filter(_has_node_positions, jobs):
-        click.echo(sanitize(f"Warning: {job['team']}/{job['name']} {NODE_POSITIONS}"), err=True)
-
-
-def _has_node_positions(job: Json) -> bool:
-    return bool(job["all_nodes"]) and "previous_success_due_at" in names_in(texts_with_run_values(job["target"]))
-
-
-def _timeout(job: Json) -> dict[str, Any]:
-    """Return `timeout_s` if it is a long default, which a manifest must name to replace the short one."""
-    is_long_default = job["timeout_s"] == LONG_TIMEOUTS_S.get(job["target"]["type"])
-    return {"timeout_s": int(job["timeout_s"])} if is_long_default else {}
-
-
-def _interval_mode(job: Json) -> dict[str, Any]:
-    """Return `interval_mode` if the job's ticks depend on it."""
-    expressions = [job["schedule"]] if isinstance(job["schedule"], str) else job["schedule"] or []
-    has_mode = has_interval_mode(expressions, job["tz"], has_start=job["starts_at"] is not None)
-    return {"interval_mode": job["interval_mode"]} if has_mode else {}
-
-
-def _pause(job: Json) -> dict[str, Any]:
-    """Return the fields that keep a paused job from running when the manifest creates it."""
-    if job["paused_at"] is None:
-        return {}
-    return {"state": "paused"} | {name: job[name] for name in ("pause_reason", "paused_until") if job.get(name)}
-
-
-def _source(job: Json) -> dict[str, Any]:
-    """Return the field by which a later import or apply recognises a job that the manifest creates."""
-    return {"source": job["source"]} if job.get("source") else {}
-
-
-def _documents(manifests: Sequence[Json]) -> str:
-    return "---\n".join(map(dump_yaml, manifests)).removesuffix("\n")

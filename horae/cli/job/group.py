@@ -6,8 +6,9 @@ from horae.cli.apply.command import apply
 from horae.cli.apply.offline import schema, validate
 from horae.cli.commands.backfill import backfill_job
 from horae.cli.job.batch import batch
-from horae.cli.job.definition import create, edit, export, update
+from horae.cli.job.definition import create, edit, update
 from horae.cli.job.explain import explain
+from horae.cli.job.export import export
 from horae.cli.job.history import diff, history, rollback
 from horae.cli.job.listing import list_jobs, show_job
 from horae.cli.job.logs import logs

@@ -140,7 +140,7 @@ def _target(target: Json) -> str:
     return f"{target['method']} {target['url']}" if target["type"] == "http" else str(target["type"])
 
 
-_OWN_ROWS = ("name", "team", "health", "last_error", "stats", "notification_failures")
+_OWN_ROWS = ("name", "team", "health", "last_error", "stats", "notification_failures", "next_tick_at")
 _ABOUT_ROWS = ("description", "runbook_url")
 _STATUS_ROWS = (
     "state",

@@ -19,6 +19,8 @@ class Selection(NamedTuple):
     names: tuple[str, ...]
     selector: tuple[str, ...]
     team: str | None
+    is_all: bool
+    """Whether --all was given."""
 
     async def jobs(self, client: AsyncClient, on_unknown: Callable[[str, str], None] | None = None) -> list[Json]:
         """Return the selected jobs, each once, in the order of `names` or else by team and name.
@@ -64,7 +66,7 @@ def selection_options(*, team_selects_all: bool = False) -> Callable[[Callable[.
             if ways > 1 or not (ways or (team and team_selects_all)):
                 whole_team = f" To select the whole team, use --all --team {team}." if team and not ways else ""
                 raise click.UsageError(f"Specify exactly one of: job names, -l SELECTOR, --all.{whole_team}")
-            command(selection=Selection(tuple(dict.fromkeys(names)), selector, team), **options)
+            command(selection=Selection(tuple(dict.fromkeys(names)), selector, team, every), **options)
 
         return with_selection
 

@@ -36,7 +36,7 @@ const OVERRIDES = {
 
 /** Return the field specs by section, given the OpenAPI document's `components.schemas`. */
 export function jobFields(schemas) {
-  const omitted = ["target", "notify", "source", "runs_used", "finished", "previous_success_due_at", "idempotency_key"];
+  const omitted = ["target", "notify", "source", "runs_used", "finished", "previous_success_due_at", "first_tick_at", "hash_seed", "idempotency_key"];
   const job = specsOf(schemas.JobRequest, { omitted, overrides: OVERRIDES });
   const take = (path) => job.splice(job.findIndex((spec) => spec.path === path), 1)[0];
   const targets = schemas.JobRequest.properties.target.anyOf.map((option) => resolve(option, schemas));

@@ -14,7 +14,7 @@ import { JobForm } from "../form/job_form.js";
 import { failure, loading } from "../components/view.js";
 
 /** A request has these fields only to carry a job over from elsewhere. */
-const PROGRESS_FIELDS = ["runs_used", "finished", "previous_success_due_at"];
+const PROGRESS_FIELDS = ["runs_used", "finished", "previous_success_due_at", "hash_seed"];
 const MODIFIED = "The job was modified after you opened it. Reload the page and make your change again.";
 
 async function loadSpecs(signal) {

@@ -20,7 +20,7 @@ import { count, countdown, duration, scheduleLines, splitScript, timeElement, wh
 
 const COALESCE_MS = 500;
 const NEXT_RUNS = 5;
-const STATUS_FIELDS = ["stats", "next_run_at", "runs_used", "finished", "previous_success_due_at", "notification_failures", "health", "last_error"];
+const STATUS_FIELDS = ["stats", "next_run_at", "next_tick_at", "runs_used", "finished", "previous_success_due_at", "notification_failures", "health", "last_error"];
 const STATS_LAG_MS = 2500; // Job statistics lag a second or two behind the runs.
 
 export function showJob(page) {

@@ -34,6 +34,7 @@ NOT_GENERATED = {
     "join token": "it admits another process, which the fuzzer lacks; the tests of `cluster join` use it",
     "join token of a team": "a join token has no team",
     "POST /v1/changes": "the fuzzer sends its dry run, which shares the code; routes/test_changes.py sends it",
+    "job.first_tick_at": "the model's jobs have no tick before their creation; test_continued_jobs.py sends it",
     "GET /v1/workers:connect": "needs a WebSocket; the fuzzer's workers enter behind it, and live workers use it",
 }
 """Features that never succeed in the fuzzer, and why. It still checks that they refuse the wrong tokens."""

@@ -13,7 +13,7 @@ from tests.support.upgrade.reopening import Reopened
 RUN_IDENTITY = ("run_id", "job_id", "team", "kind", "due_at")
 """The fields that an unfinished run keeps."""
 PROGRESS = frozenset(
-    {"stats", "health", "last_error", "next_run_at", "finished"}  # of a job
+    {"stats", "health", "last_error", "next_run_at", "next_tick_at", "finished"}  # of a job
     | {"state", "outstanding", "finished_at"}  # of a backfill
 )
 """The fields of a `live-*` job and its backfills that follow its runs."""

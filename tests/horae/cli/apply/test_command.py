@@ -143,7 +143,7 @@ def test_exported_jobs_apply_unchanged(horae: Horae) -> None:
     assert summary(horae("job", "apply", "-f", "-", input=listed)) == {"unchanged": 2}
     shown = yaml.safe_load(horae("job", "show", "report", "-o", "yaml").stdout)
     missing = [name for name in JobRequest.__struct_fields__ if name not in shown]
-    assert missing == ["run_in", "idempotency_key"]
+    assert missing == ["run_in", "first_tick_at", "idempotency_key"]
 
 
 @pytest.mark.slow
