@@ -55,7 +55,7 @@ from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import APPLYING_VERSION, Undecodable, command_version, decode_command, encode_reply
 from statemachine.queries.read_view import ReadView
-from statemachine.recovery.quarantine import release_quarantine, report_stall
+from statemachine.recovery.quarantine import edit_in_quarantine, release_quarantine, report_stall
 from statemachine.recovery.rollback import ApplyFailure, Entry, Recovery, StepFailed, last_confirmed_failure
 from statemachine.recovery.scrub import START_PAGES_MAX, scrub_if_due, verify_tables
 from statemachine.recovery.snapshot import StateCopy, clear_tables, is_complete, write_chunk
@@ -90,12 +90,14 @@ _MALFORMED = encode_reply(c.PlainReply(code="malformed", detail=c.ERROR_CODES["m
 _OK = encode_reply(OK)
 _FAILED = c.PlainReply(code="internal_error")
 _UPGRADE_REQUIRED = encode_reply(c.PlainReply(code="upgrade_required"))
-_REJECTED_IN_QUARANTINE = frozenset({c.PutJob, c.PauseJob, c.ResumeJob, c.RunNow, c.StartBackfill, c.Redrive})
+_RESTRICTED_IN_QUARANTINE = frozenset({c.PutJob, c.PauseJob, c.ResumeJob, c.RunNow, c.StartBackfill, c.Redrive})
 
 
 def _handle(ctx: ApplyContext, command: c.Command) -> c.Reply:
     ctx.subject = subject = _subject_of(command)
-    if type(command) in _REJECTED_IN_QUARANTINE and subject is not None and ctx.is_quarantined(subject):
+    if type(command) in _RESTRICTED_IN_QUARANTINE and subject is not None and ctx.is_quarantined(subject):
+        if type(command) is c.PutJob and ctx.version >= 8:
+            return edit_in_quarantine(ctx, subject, lambda: put_job(ctx, command))
         return c.PlainReply(code=QUARANTINED)
     return _HANDLERS[type(command)](ctx, command)
 

@@ -98,7 +98,7 @@ class Fenced(Conflict):
 
 
 class Quarantined(Conflict):
-    """The job is quarantined after an internal error. Delete it, or ask an admin to run `horae job release`."""
+    """The job is quarantined after an internal error. Ask an admin to run `horae job release`."""
 
 
 class AlreadyDeleted(Conflict):

@@ -527,7 +527,7 @@ class Jobs(BaseService):
         _check_preconditions(put, stored)
         if stored is None:
             return self._plan_create(view, put, digest, now_ms)
-        opened = self._sealer.opened(_changeable(stored))
+        opened = self._sealer.opened(stored)
         job = self._admit_put(put, stored.job_id, now_ms, opened)
         if is_same_definition(job, opened):
             return _unchanged(view, stored)

@@ -17,6 +17,7 @@ from statemachine.model.limits import (
     CALENDAR_SPANS_MAX,
     DAY_S,
     GROUP_NAME_LENGTH_MAX,
+    HASH_SEED_LENGTH_MAX,
     JOB_CALENDARS_MAX,
     JOB_CONCURRENT_MAX,
     KEEP_RUNS_MAX,
@@ -35,7 +36,6 @@ from statemachine.model.targets import SigningSecret, Target
 
 TIMEOUT_S_MAX = 366.0 * DAY_S
 SOURCE_LENGTH_MAX = 512
-HASH_SEED_LENGTH_MAX = 64
 DEFAULT_TEAM = "default"
 
 OverlapPolicy = Literal["allow", "skip", "queue_one", "queue_all", "replace"]

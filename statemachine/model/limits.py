@@ -15,6 +15,7 @@ JOB_ID_PATTERN = rf"[0-9A-Za-z_]{{1,{JOB_ID_LENGTH_MAX}}}"
 NONCE_LENGTH_MAX = 64
 RUN_ID_LENGTH_MAX = 12 + 1 + JOB_ID_LENGTH_MAX + 2 + NONCE_LENGTH_MAX
 NAME_LENGTH_MAX = 200
+HASH_SEED_LENGTH_MAX = 64
 TEAM_LENGTH_MAX = 64
 """In characters; even at four bytes each, the name fits an LMDB key (511 bytes)."""
 TEAMS_MAX = 10_000

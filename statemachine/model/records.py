@@ -26,6 +26,7 @@ from statemachine.model.job_spec import (
 from statemachine.model.limits import (
     CAUSE_LENGTH_MAX,
     DESTINATION_DOWN_MS,
+    HASH_SEED_LENGTH_MAX,
     RUN_ID_LENGTH_MAX,
     STAMP_MAX,
     TEAM_LENGTH_MAX,
@@ -317,6 +318,7 @@ _SERVER_FIELDS = (
     "inherited_ms",
     "earlier_run_id",
     "moves",
+    "quarantine",
     *PAUSE_FIELDS,
 )
 """Job fields that a request cannot set."""

@@ -1,8 +1,10 @@
 """Quarantine: take a job out of service after it triggered a bug in the state machine, or stalled a node.
 
-A quarantined job fires no ticks and accepts no changes except release and delete. Dispatched attempts may finish. Its
+A quarantined job fires no ticks and can only be edited, released or deleted. Dispatched attempts may finish. Its
 other unfinished runs end `dead` when a batch operation reaches them, and can be redriven after the release.
 """
+
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
@@ -71,6 +73,24 @@ def release_quarantine(ctx: ApplyContext, command: ReleaseQuarantine) -> JobRepl
             set_next_due(ctx, job, due_ms)
             notify_bucket_owner(ctx, job.job_id, due_ms)
     return JobReply(job_id=job.job_id, version=job.version)
+
+
+def edit_in_quarantine(ctx: ApplyContext, job_id: str, edit: Callable[[], JobReply]) -> JobReply:
+    """Apply an edit to a job that stays quarantined.
+
+    For the time of the edit, the job has no mark and is in the due index, so the edit needs no special case.
+    """
+    job = ctx.job(job_id)
+    if job is None:  # Only the runs of a deleted job are quarantined.
+        return JobReply(code="unknown_job")
+    ctx.put_job(replace(job, quarantine=None))
+    due_ms = next_tick(ctx.transaction, ctx.tables, job)
+    if due_ms is not None:
+        set_next_due(ctx, job, due_ms)
+    reply = edit()
+    ctx.put_job(replace(ctx.listed_job(job_id), quarantine=job.quarantine))
+    unschedule(ctx, job_id)
+    return replace(reply, next_ms=None)
 
 
 def clear_quarantine(ctx: ApplyContext, job: Job) -> Job:

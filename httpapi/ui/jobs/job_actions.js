@@ -19,7 +19,7 @@ export function jobActions(job, { changed, go }) {
   remove.addEventListener("click", () => confirmDelete());
   const actions =
     job.state === "quarantined"
-      ? [may("admin", job) && primary("Release from quarantine", release)]
+      ? [may("admin", job) && primary("Release from quarantine", release), may("editor", job) && edit]
       : [may("operator", job) && [run, toggle], may("editor", job) && edit];
   return element("div", { class: "head-side" }, actions, may("editor", job) && remove);
 

@@ -1,6 +1,7 @@
 """An unexpected exception during apply is rolled back and quarantines one job."""
 
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -156,7 +157,7 @@ def test_failed_maintenance_does_not_fail_the_renewal(
     assert quarantined(machine) == ["BAD"]
 
 
-def test_a_quarantined_job_rejects_changes_and_can_be_deleted(owned: Driver, plant: Plant) -> None:
+def test_a_quarantined_job_rejects_runs_and_pauses_and_can_be_deleted(owned: Driver, plant: Plant) -> None:
     owned.put("BAD", overlap_policy="queue_all")
     owned.apply(c.StartBackfill(now_ms=NOW_MS, job_id="BAD", backfill_id="b", from_ms=0, to_ms=10))
     runs = [owned.apply(c.RunNow(now_ms=NOW_MS, job_id="BAD", nonce=nonce)).reply.run_id for nonce in "ab"]
@@ -164,7 +165,6 @@ def test_a_quarantined_job_rejects_changes_and_can_be_deleted(owned: Driver, pla
     step = {"backfill_id": "b", "job_version": 1, "expected_ms": 0, "due_ms": (), "next_ms": None}
     outcome = owned.apply(
         c.PauseJob(now_ms=NOW_MS, job_id="BAD"),
-        put_job("BAD", version=2),
         c.RunNow(now_ms=NOW_MS, job_id="BAD", nonce="c"),
         c.Redrive(now_ms=NOW_MS, run_id=runs[1]),
         c.StepBackfill(now_ms=NOW_MS, node="n1", epoch=1, **step),
@@ -178,12 +178,40 @@ def test_a_quarantined_job_rejects_changes_and_can_be_deleted(owned: Driver, pla
     assert owned.apply(RELEASE).reply.code == "unknown_job"
 
 
+@pytest.mark.parametrize("first_due_ms", [NOW_MS, None])
+def test_an_edit_leaves_a_job_quarantined_and_its_tick_to_the_release(owned: Driver, first_due_ms: int | None) -> None:
+    owned.put("BAD", first_due_ms=first_due_ms)
+    owned.apply(c.ReportStall(now_ms=NOW_MS, run_id="BAD", reason="stalled"))
+    edit = put_job("BAD", version=2, first_due_ms=first_due_ms, timeout_s=5.0)
+    accepted, stale = owned.apply(edit, edit).replies
+    assert (accepted.code, accepted.next_ms, stale.code, owned.table("due")) == ("ok", None, "version_conflict", {})
+    release_and_check(owned)
+    assert len(owned.table("due")) == (first_due_ms is not None)
+
+
+def test_an_edit_that_meets_the_bug_changes_nothing(machine: Driver, plant: Plant) -> None:
+    machine.apply(c.ReportStall(now_ms=NOW_MS, run_id="BAD", reason="stalled"))
+    plant("jobs.versions.archive")
+    assert machine.apply(put_job("BAD", version=2, first_due_ms=NOW_MS)).reply.code == "internal_error"
+    assert len(machine.table("due")) == len(JOBS) - 1
+    release_and_check(machine)
+
+
+def test_version_7_rejects_the_edit_of_a_quarantined_job(tmp_path: Path) -> None:
+    machine = Driver(tmp_path, version=7)
+    with closing(machine.environment):
+        machine.put("BAD")
+        machine.apply(c.ReportStall(now_ms=NOW_MS, run_id="BAD", reason="stalled"))
+        assert machine.apply(put_job("BAD", version=2)).reply.code == "quarantined"
+
+
 def test_runs_of_a_deleted_job_are_contained(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
     machine.apply(c.DeleteJob(now_ms=NOW_MS, job_id="BAD"))
     plant("runs.attempts.reports.end_attempt")
     machine.apply(finish("BAD"))
     assert (machine.run(BAD_RUN).reason, quarantined(machine)) == ("quarantined", [])
+    assert machine.apply(put_job("BAD", version=2)).reply.code == "unknown_job"
 
 
 def test_release_keeps_a_pause_and_is_idempotent(machine: Driver, plant: Plant) -> None:
