@@ -9,6 +9,7 @@ import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
@@ -110,6 +111,19 @@ class StoppedStore:
         yield transaction, cluster_id
         self._disk.commit()
         forget_damage(self._data_dir)
+
+    @contextmanager
+    def changing_restored(self, change: str) -> Iterator[object]:
+        """Yield the write transaction of a restored store that belongs to no cluster yet.
+
+        `change` becomes part of the store's origin, so it founds a cluster only with stores that were changed alike.
+        """
+        meta = MetaStore(self._disk)
+        if meta.cluster_id() or not meta.origin():
+            raise StoreUnusable("its node has already been part of a cluster; move it away, and restore a backup")
+        yield self._disk.transaction
+        meta.put_origin(sha256(f"{meta.origin()} {change}".encode()).hexdigest())
+        self._disk.commit()
 
     def sizes(self) -> tuple[int, int]:
         """Return the bytes of the data file that have been used, and the bytes that hold live data."""

@@ -5,14 +5,14 @@ reply. An unexpected exception is rolled back and quarantines the job that trigg
 local error propagates, which stops the node before anything is committed.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
 from statemachine.access.audit import audited, note_action, store_audit_entries
 from statemachine.access.sealing import seal_rows
-from statemachine.access.secrets import add_data_key, delete_secret, put_secret, reencrypt_secrets
+from statemachine.access.secrets import add_data_key, delete_secret, put_secret, reencrypt_secrets, remove_secret
 from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token, use_join_token
 from statemachine.cluster.backups import claim_backup, forget_backups, report_backup
@@ -52,6 +52,7 @@ from statemachine.jobs.reschedule import reschedule
 from statemachine.jobs.walk import step_new_walks, walk_runs
 from statemachine.model import cluster_version
 from statemachine.model.limits import JOB_ID_LENGTH_MAX
+from statemachine.model.records import Secret
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import APPLYING_VERSION, Undecodable, command_version, decode_command, encode_reply
 from statemachine.queries.read_view import ReadView
@@ -338,6 +339,13 @@ class Machine:
         state = self.wrap(transaction)
         forget_backups(state, state.tables)
         forget_replicas(state, state.tables)
+        state.save()
+
+    def forget_secrets(self, transaction: Any, secrets: Iterable[Secret]) -> None:
+        """Delete secrets before a new cluster's first start. Every member must do the same."""
+        state = self.wrap(transaction)
+        for secret in secrets:
+            remove_secret(state, secret)
         state.save()
 
     def discard(self, transaction: Any) -> bool:

@@ -9,6 +9,7 @@ from pathlib import Path
 from msgspec import json
 
 from horae.server.authority import CertificateAuthority
+from horae.server.needed_keys import stop_requiring_keys
 from horae.server.settings import ServeSettings
 from httpapi.formats.problem import PeerResponseLost
 from httpapi.framework.forwarding import Peers
@@ -98,6 +99,7 @@ class MembershipRequest:
                 logger.info("node %s is not a member yet: %s", self.settings.node_id, refusal)
                 logged = refusal
             await asyncio.sleep(RETRY_S)
+        stop_requiring_keys(self.settings.data_dir)
         request.unlink(missing_ok=True)
 
     def _is_member(self) -> bool:

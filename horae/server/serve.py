@@ -36,6 +36,7 @@ from horae.server.event_loop import new_loop, on_unhandled_exception
 from horae.server.execution import StartError, bind_http, host_id, open_executors, set_up_process
 from horae.server.joining import MembershipRequest, node_files
 from horae.server.local_workers import LocalWorkers
+from horae.server.needed_keys import check_required_keys
 from horae.server.raft_process import OnUpgrade, check_halted, command_line, start_raft_process
 from horae.server.rebuild import DamageHandler, DatabaseDamaged, record_alarms, wait_for_rebuild
 from horae.server.sd_notify import Notifier
@@ -315,9 +316,12 @@ async def _drain_on_stop(node: Node, stop_requested: asyncio.Event, notifier: No
 def _key_file(settings: ServeSettings) -> KeyFile:
     """Open the cluster secret file. Raises ConfigError."""
     try:
-        return KeyFile(settings.cluster_secret_file, SystemClock().monotonic)
+        keys = KeyFile(settings.cluster_secret_file, SystemClock().monotonic)
     except KeyringError as error:
         raise ConfigError(str(error)) from None
+    assert keys.keyring is not None
+    check_required_keys(settings.data_dir, keys.keyring, settings.cluster_secret_file)
+    return keys
 
 
 def _cpu_waits(stack: AsyncExitStack, log: LogClient) -> CpuWaits:

@@ -221,8 +221,7 @@ class KeyFile(KeyStore):
         if keyring.keyring_id != self.keyring_id:
             raise KeyringError(
                 f"cluster secret file {self._path}: belongs to another cluster; put the previous file back. To change "
-                "the secret, use `horae cluster keys rotate`. To use a backup's file, restore the backup again, and "
-                "copy the file before the node starts"
+                "the secret, use `horae cluster keys rotate`"
             )
         if self._keyring is not None and keyring.version < self._keyring.version:
             raise KeyringError(

@@ -68,7 +68,6 @@ class KeyCheck:
         if not missing:
             return None
         return (
-            f"stored secrets need encryption key {', '.join(missing)}, which is not in the cluster secret file; set "
-            "the secrets again, or, after a restore, restore again and give every node the backup's secret file before "
-            "it starts (docs/runbooks/backup.md)"
+            f"stored secrets need encryption key {', '.join(missing)}, which is not in the cluster secret file; put "
+            "that key back, or set the secrets again (docs/runbooks/rotate-keys.md)"
         )

@@ -229,8 +229,8 @@ class MetaStore:
             raise LogStartError("the data directory belongs to another cluster")
         if cluster_id and self._get(_KEYRING, identity.keyring_id) != identity.keyring_id:
             raise LogStartError(
-                "the data directory was created with another cluster secret file; put that file back or, if a restored "
-                "cluster was first started with the wrong file, restore the backup again on every member"
+                "the data directory was created with another cluster secret file; put that file back or, if it is "
+                "lost, see docs/runbooks/backup.md"
             )
         if node != identity.node:
             raise LogStartError(f"the data directory belongs to node {node!r}, not {identity.node!r}")

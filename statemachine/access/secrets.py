@@ -20,6 +20,7 @@ from statemachine.model.records import Secret
 from statemachine.protocol.codec import decode_secret, encode
 from statemachine.protocol.commands import AddDataKey, DeleteSecret, PutSecret, ReencryptSecrets, SecretReply
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.checksums import Transaction
 from statemachine.store.keys import secret_key, team_prefix
 from statemachine.store.usage import add_to_count
 
@@ -81,9 +82,13 @@ def delete_secret(ctx: ApplyContext, command: DeleteSecret) -> SecretReply:
         return SecretReply(code="unknown_secret")
     if command.expected_version not in (None, before.version):
         return SecretReply(code="version_conflict", version=before.version)
-    add_to_count(ctx.transaction, ctx.tables.secret_keys, before.key, -1)
-    ctx.transaction.delete(secret_key(command.team, command.name), db=ctx.tables.secrets)
+    remove_secret(ctx.transaction, before)
     return SecretReply(version=before.version)
+
+
+def remove_secret(transaction: Transaction, secret: Secret) -> None:
+    add_to_count(transaction, transaction.tables.secret_keys, secret.key, -1)
+    transaction.delete(secret_key(secret.team, secret.name), db=transaction.tables.secrets)
 
 
 def secret_of(ctx: ApplyContext, team: str, name: str) -> Secret | None:

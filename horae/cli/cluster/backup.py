@@ -8,7 +8,9 @@ from typing import Any
 lazy import asyncio
 
 import click
+lazy import msgspec
 
+from horae.cli.cluster.lost_secrets import describe_lost, give_up_secrets, without_secrets_option
 from horae.cli.support.api import CommandFailed, call, client_options
 from horae.cli.support.config_file import toml_line
 from horae.cli.support.member import read_secret_file
@@ -17,6 +19,8 @@ from horae.cli.support.output import Json, fields, format_time, output_option, s
 from node.base.wording import plural
 lazy from horae.cli.cluster.backup_sources import copy_stopped_node, download
 lazy from horae.server.joining import request_membership
+lazy from horae.server.needed_keys import require_keys
+lazy from node.archive.store import open_archive_bucket
 lazy from node.base.config import ConfigError
 lazy from node.base.s3 import S3Store, StoreError
 lazy from node.service.backups.format import (
@@ -52,9 +56,25 @@ no_history_option = click.option("--no-history", is_flag=True, help="Leave out t
 @click.option(
     "--data-dir", type=click.Path(path_type=Path), help="Read a stopped node's data directory instead of the cluster."
 )
+@click.option(
+    "--archive-store",
+    metavar="s3://BUCKET/PREFIX",
+    help="With --data-dir: the node's archive_store setting, from which its history files are copied.",
+)
+@click.option(
+    "--archive-store-endpoint", metavar="URL", help="Endpoint of an S3-compatible server for --archive-store."
+)
 @no_history_option
 @client_options
-def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, output: str | None) -> None:
+def backup(
+    file: Path,
+    data_dir: Path | None,
+    archive_store: str | None,
+    archive_store_endpoint: str | None,
+    no_history: bool,
+    server: str,
+    output: str | None,
+) -> None:
     """Write a consistent backup of the cluster to FILE.
 
     The backup includes jobs, runs, teams and calendars. It contains job secrets, so FILE is readable only by its owner.
@@ -68,6 +88,8 @@ def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, out
       horae cluster backup horae-$(date +%F).backup
       horae cluster backup horae.backup --data-dir /var/lib/horae/data
     """
+    if archive_store is not None and data_dir is None:
+        raise click.UsageError("--archive-store requires --data-dir. A running cluster reads its archive itself.")
     partial = file.with_name(f".{file.name}.partial")
     history_parent = None if no_history else file.parent
     try:
@@ -78,12 +100,17 @@ def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, out
                 if data_dir is None:
                     left_out = call(server, lambda client: download(client, opened, partial, history_parent))
                 else:
-                    left_out = copy_stopped_node(data_dir, opened, partial, history_parent)
+                    bucket = (
+                        None if archive_store is None else open_archive_bucket(archive_store, archive_store_endpoint)
+                    )
+                    left_out = copy_stopped_node(data_dir, bucket, opened, partial, history_parent)
                 opened.flush()
                 header = check(partial)
                 publish(opened, partial, file)
             finally:
                 partial.unlink(missing_ok=True)
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from None
     except BadBackup as error:
         raise CommandFailed(f"The downloaded backup is incomplete or corrupt: {error}") from None
     except StoreError as error:
@@ -94,7 +121,7 @@ def backup(file: Path, data_dir: Path | None, no_history: bool, server: str, out
     summary = {"file": str(file), "bytes": size, "applied_index": header.applied_index}
     text = f"{file}: {size} bytes, applied index {header.applied_index}"
     if left_out:
-        summary["warning"] = f"{left_out}. Repeat the backup later, or restore this one with --no-history."
+        summary["warning"] = f"{left_out}, or restore this backup with --no-history."
         click.echo(f"Warning: {summary['warning']}", err=True)
     elif history := _history_summary(header, no_history):
         summary |= history
@@ -165,7 +192,8 @@ def check_keys(cluster_secret_file: Path, needed: list[str]) -> None:
     if missing := [key for key in needed if key not in present]:
         raise CommandFailed(
             f"The backup is valid, but its secrets need encryption key {sanitize(', '.join(missing))}, which is not in "
-            f"{cluster_secret_file}. Use the cluster secret file from the time of the backup."
+            f"{cluster_secret_file}. Use the cluster secret file from the time of the backup. If that is lost, pass "
+            "--without-secrets to `horae cluster restore` or `horae cluster init`."
         )
 
 
@@ -178,17 +206,20 @@ def check_keys(cluster_secret_file: Path, needed: list[str]) -> None:
     help="The node's data_dir setting, exactly. Must be empty or not exist.",
 )
 @no_history_option
+@without_secrets_option
 @endpoint_option
 @output_option
-def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, output: str | None) -> None:
+def restore(
+    file: str, data_dir: Path, no_history: bool, without_secrets: bool, endpoint: str | None, output: str | None
+) -> None:
     """Restore a backup into a data directory for a new cluster.
 
     FILE is a path or an s3:// address. A folder or an S3 prefix stands for the newest scheduled backup in it.
 
     Stop all nodes, restore the same FILE for every member, then start them with `horae serve`. On new machines, restore
-    only the first, and run `horae cluster init --from` there. Before the first start, every node needs the cluster
-    secret file from the time of the backup. The new cluster starts paused. A member that is restored with --no-history
-    fetches the history files from the others.
+    only the first, and run `horae cluster init --from` there. A node starts only with the cluster secret file from the
+    time of the backup, if the backup has secrets. The new cluster starts paused. A member that is restored with
+    --no-history fetches the history files from the others.
 
     To replace one node of a running cluster, do not restore: start it with an empty data directory and it catches up
     from the others.
@@ -199,14 +230,16 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
     """
     with _backup_file(file, endpoint, f"Cannot restore {file}") as (file, path):
         header = restore_backup(path, data_dir, None if no_history else _history_reader(file, endpoint))
+        lost = give_up_secrets(data_dir) if without_secrets else None
         keys = needed_keys(data_dir)
+        require_keys(data_dir, keys)
         request_membership(data_dir)  # A node that joined later is not among the peers of the one that founds.
     summary = {"data_dir": str(data_dir), "applied_index": header.applied_index, "created_at": header.created_at}
-    with_keys = f", with encryption key {sanitize(', '.join(keys))}" if keys else ""
+    secret_file = f"the backup's cluster secret file, with encryption key {sanitize(', '.join(keys))}"
     text = (
         f"Restored {data_dir} as of {format_time(header.created_at)}. Next:\n"
         f"  1. Check that the node's data_dir setting is {data_dir.resolve()}.\n"
-        f"  2. Before the node first starts, give it the backup's cluster secret file{with_keys}.\n"
+        f"  2. Give the node {secret_file if keys else 'the same cluster secret file as the other members'}.\n"
         "  3. Start the members in one of two ways:\n"
         "     - On new machines, run `horae cluster init HOST --from SAVED_DIR` here, and join the others.\n"
         "     - Otherwise, restore the same backup on every member, list all members in each one's `peers`, and start\n"
@@ -215,7 +248,11 @@ def restore(file: str, data_dir: Path, no_history: bool, endpoint: str | None, o
         "  5. Run `horae cluster resume --dry-run`, then `horae cluster resume`. Until then, no job runs."
         f"{_describe_settings(header)}"
     )
-    show(summary | {"encryption_keys": keys, "file": file, "settings": header.settings}, output, lambda _: text)
+    summary |= {"encryption_keys": keys, "file": file, "settings": header.settings}
+    if lost is not None:
+        summary["lost"] = msgspec.to_builtins(lost)
+        text += f"\n\n{describe_lost(lost)}"
+    show(summary, output, lambda _: text)
 
 
 def _history_reader(file: str, endpoint: str | None) -> ReadHistory:

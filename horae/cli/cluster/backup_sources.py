@@ -1,7 +1,8 @@
 """Write a backup and its history files, from a cluster or from a stopped node.
 
 Both functions write to `file`, which is open at `path`, and put the history folder into `history_parent` unless that
-is None. They return a message if history files were left out, and raise BadBackup, StoreError or OSError.
+is None. If history files were left out, they return the cause and a remedy. They raise BadBackup, StoreError or
+OSError.
 """
 
 import asyncio
@@ -11,14 +12,16 @@ from pathlib import Path
 from typing import BinaryIO
 
 import click
+from msgspec.structs import replace
 
 from horae.cli.cluster.offline import store_errors
 from horae.cli.support.api import CommandFailed
 from horae_sdk import AsyncClient
 from horae_sdk.errors import ClientError
 from node.archive.folder import FOLDER_NAME
+from node.archive.store import s3_key
 from node.base.clock import SystemClock
-from node.base.s3 import StoreError
+from node.base.s3 import S3Store, StoreError, in_store_thread
 from node.base.wording import plural
 from node.service.backups.format import BackupHeader, BadBackup, history_folder_of, read_backup
 from node.service.backups.history import Read, copy_history
@@ -71,15 +74,33 @@ async def _download_history(client: AsyncClient, header: BackupHeader, parent: P
         return await _copy_history(header, parent, read)
 
 
-def copy_stopped_node(data_dir: Path, file: BinaryIO, path: Path, history_parent: Path | None) -> str | None:
-    """Copy the database, and then the history files."""
+def copy_stopped_node(
+    data_dir: Path, bucket: S3Store | None, file: BinaryIO, path: Path, history_parent: Path | None
+) -> str | None:
+    """Copy the database, and then the history files from the node's folder or from `bucket`, its archive in S3."""
+    folder = data_dir / FOLDER_NAME
+
+    def is_only_in_s3(one: HistoryFile) -> bool:
+        return one.store is not None and not (folder / one.path).exists()  # A restore leaves local copies.
 
     async def read(one: HistoryFile) -> AsyncIterator[bytes]:
-        for part in FolderBackupStore(data_dir / FOLDER_NAME).read(one.path):
+        if bucket is not None and is_only_in_s3(one):
+            parts = bucket.read(s3_key(one.store, one.path))
+        else:
+            parts = FolderBackupStore(folder).read(one.path)
+        while part := await in_store_thread(next, parts, b""):
             yield part
 
     _copy_database(data_dir, file)
-    return asyncio.run(_copy_history(_written_header(file, path), history_parent, read))
+    header = _written_header(file, path)
+    readable = [one for one in header.history if bucket is not None or not is_only_in_s3(one)]
+    left_out = asyncio.run(_copy_history(replace(header, history=tuple(readable)), history_parent, read))
+    if history_parent is None or len(readable) == len(header.history):
+        return left_out
+    return (
+        f"{len(header.history) - len(readable)} of {len(header.history)} history files were not copied, because they "
+        "are in S3 and not in the data directory. Pass the node's --archive-store"
+    )
 
 
 def _copy_database(data_dir: Path, file: BinaryIO) -> None:
@@ -106,4 +127,6 @@ def _written_header(file: BinaryIO, path: Path) -> BackupHeader:
 async def _copy_history(header: BackupHeader, parent: Path | None, read: Read) -> str | None:
     if parent is None:
         return None
-    return await copy_history(header.history, FolderBackupStore(parent / history_folder_of(header.cluster_id)), read)
+    target = FolderBackupStore(parent / history_folder_of(header.cluster_id))
+    left_out = await copy_history(header.history, target, read)
+    return left_out and f"{left_out}. Try again later"

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,10 @@ from node.explain.member import check_dependencies
 from node.service.backups.format import Backups
 from node.service.backups.scheduled import BackupSchedule, ScheduledBackups
 from node.service.backups.stores import FolderBackupStore
+from raftlog.base.config import Identity
+from raftlog.process import database_path
+from raftlog.storage.disk import LmdbDisk
+from raftlog.storage.meta import MetaStore
 from tests.support.httpapi.backend import Backend
 from tests.support.node.archive import DAY_MS, advance, archive_of, archive_runs, files_of
 from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
@@ -139,3 +144,28 @@ async def test_recent_runs_and_backups_do_not_need_s3(
     assert await ScheduledBackups(deps, BackupSchedule(store=store, interval_s=3600, keep=1)).step()
     assert any(name.endswith(".backup") for name in await store.names())
     assert "1 of 2" in await (await api.get("/v1/cluster")).text()
+
+
+@pytest.mark.slow
+async def test_an_offline_backup_copies_the_files_in_s3_or_says_how_to(
+    backend: Backend, api: TestClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", ACCESS_KEY)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
+    backend.log.status_changes["cluster_id"] = "c1"
+    store, data_dir, backup = f"s3://{BUCKET}/history", tmp_path / "data", tmp_path / "offline.backup"
+    with s3_server(tmp_path) as endpoint:
+        archive_of(backend)._deps.archive.bucket = open_archive_bucket(store, endpoint)
+        await archive_runs(backend)
+        await run_cli("backup", tmp_path / "a.backup", "--server", api.make_url("/"), "--no-history")
+        await run_cli("restore", tmp_path / "a.backup", "--data-dir", data_dir, "--no-history")
+        with closing(LmdbDisk(database_path(data_dir))) as disk:  # As if its node had run.
+            MetaStore(disk).open(Identity(node="n1", members=("n1",), cluster_id="c2"))
+            disk.commit()
+        warning = json.loads((await run_cli("backup", backup, "--data-dir", data_dir)).stdout)["warning"]
+        assert "1 of 1" in warning and "--archive-store" in warning and "later" not in warning
+        flags = ("--archive-store", store, "--archive-store-endpoint", endpoint)
+        assert (
+            json.loads((await run_cli("backup", backup, "--data-dir", data_dir, *flags)).stdout)["history_files"] == 1
+        )
+    assert (await run_cli("verify-backup", backup)).exit_code == 0

@@ -148,3 +148,14 @@ def test_reencryption_replaces_only_the_expected_ciphertext(driver: Driver) -> N
             (b"another value", 1, NOW_MS),
         ]
         assert view.secrets_by_key() == {"new": 1, "old": 1}
+
+
+def test_a_restore_can_forget_secrets_with_their_keys(driver: Driver) -> None:
+    put(driver, "lost", key="old")
+    put(driver, "kept", key="new")
+    with driver.read_view() as view:
+        lost = view.secret("red", "lost")
+    with driver.environment.begin(write=True) as transaction:
+        driver.machine.forget_secrets(transaction, [lost])
+    with driver.read_view() as view:
+        assert ([one.name for one in view.secrets()], view.secrets_by_key()) == (["kept"], {"new": 1})

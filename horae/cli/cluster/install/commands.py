@@ -4,6 +4,7 @@ from pathlib import Path
 
 import click
 
+from horae.cli.cluster.lost_secrets import without_secrets_option
 from horae.cli.commands.context import NAME
 from horae.cli.support.api import CommandFailed
 from horae.cli.support.member import SYSTEM_CONFIG
@@ -73,6 +74,7 @@ machine_options = combined(
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     help="After `horae cluster restore`: a node's --dir from the old cluster, whose keys and settings are kept.",
 )
+@without_secrets_option
 def init(
     nodes: tuple[str, ...],
     path: Path,
@@ -84,6 +86,7 @@ def init(
     days: float | None,
     name: str,
     saved: Path | None,
+    without_secrets: bool,
 ) -> None:
     """Found a cluster on this machine, with TLS and token authentication.
 
@@ -109,10 +112,18 @@ def init(
     if days is not None:
         directory.set("tls_days", days)
     service = Service(directory) if systemd else None
-    if saved is None:
+    if saved is None and not without_secrets:
         found(directory, address, context=name, members=members, service=service)
     else:
-        found_restored(directory, address, saved=saved, context=name, members=members, service=service)
+        found_restored(
+            directory,
+            address,
+            saved=saved or directory.path,
+            without_secrets=without_secrets,
+            context=name,
+            members=members,
+            service=service,
+        )
 
 
 @click.command()

@@ -25,10 +25,12 @@ from horae.cli.cluster.install.directory import (
 )
 from horae.cli.cluster.install.local_node import LocalNode
 from horae.cli.cluster.install.systemd import LOG_COMMAND, Service
+from horae.cli.cluster.lost_secrets import describe_lost, give_up_secrets
 from horae.cli.support.api import CommandFailed
 from horae.cli.support.contexts import Context, contexts_path, read_contexts, write_cluster_id, write_contexts
 from horae.cli.support.member import read_secret_file
 from horae.server.authority import CertificateAuthority
+from horae.server.needed_keys import require_keys
 from node.base.keyring import Keyring
 from node.interface.joining import LIFETIME_S_DEFAULT, Invitation, InviteRequest
 from node.launcher.process import HORAE, death_signal
@@ -78,6 +80,7 @@ def found_restored(
     address: NodeAddress,
     *,
     saved: Path,
+    without_secrets: bool,
     context: str,
     members: int,
     service: Service | None,
@@ -85,12 +88,16 @@ def found_restored(
     """Make a restored data directory the first node of a cluster, with the keys and settings in `saved`."""
     if not directory.has_data():
         raise CommandFailed(f"Run `horae cluster restore BACKUP --data-dir {directory.data_dir}` first.")
-    keyring = read_secret_file(saved / SECRET)
-    if directory.path != saved.resolve() and directory.read(SECRET) not in (None, read_file(saved / SECRET)):
-        raise CommandFailed(f"{directory.path} has other keys, and nothing was changed. Move it away first.")
-    _check_restored_keys(directory, saved)
+    keyring = _restored_keyring(directory, saved, may_be_lost=without_secrets)
+    needed = _needed_keys(directory)
+    if not without_secrets:
+        check_keys(saved / SECRET, needed)
     address.check_free()
     directory.check_writable()
+    if without_secrets:
+        click.echo(describe_lost(give_up_secrets(directory.data_dir, keyring.encryption_key.fingerprints)), err=True)
+        with file_errors():
+            require_keys(directory.data_dir, _needed_keys(directory))
     _copy_files(saved, directory)
     directory.write(SECRET, keyring.encode())
     if directory.read(CA_KEY) is None:
@@ -112,13 +119,24 @@ def found_restored(
         node.show(invitation, systemd=True)
 
 
-def _check_restored_keys(directory: NodeDirectory, saved: Path) -> None:
-    """Raise CommandFailed unless the saved keys fit the backup. The first start ties the data directory to them."""
+def _restored_keyring(directory: NodeDirectory, saved: Path, *, may_be_lost: bool) -> Keyring:
+    """Return the saved keys or, if they are lost, those of `directory` or new ones. Raises CommandFailed."""
+    own = None if directory.read(SECRET) is None else read_secret_file(directory.path / SECRET)
+    if read_file(saved / SECRET) is None:
+        if not may_be_lost:
+            raise CommandFailed(f"{saved} has no file named {SECRET}. If that is lost, pass --without-secrets.")
+        return own or Keyring.generate(secrets.token_bytes)
+    keyring = read_secret_file(saved / SECRET)
+    if own not in (None, keyring):
+        raise CommandFailed(f"{directory.path} has other keys, and nothing was changed. Move it away first.")
+    return keyring
+
+
+def _needed_keys(directory: NodeDirectory) -> list[str]:
     try:
-        needed = needed_keys(directory.data_dir)
+        return needed_keys(directory.data_dir)
     except StateMissing:
         raise CommandFailed(f"{directory.data_dir} is not a restored backup. Move it away, and restore one.") from None
-    check_keys(saved / SECRET, needed)
 
 
 def _check_new(directory: NodeDirectory, context: str) -> None:
@@ -130,7 +148,7 @@ def _check_new(directory: NodeDirectory, context: str) -> None:
     if directory.has_data():
         raise CommandFailed(
             f"{directory.data_dir} is not empty, and nothing was changed. Move it away, for example after an "
-            "interrupted init, or pass --from if it is a restored backup."
+            "interrupted init. If it is a restored backup, pass --from or, if that is lost, --without-secrets."
         )
     if context in read_contexts(contexts_path()).known:
         remedy = f"Choose another --name, or run `horae context remove {context}`."

@@ -17,8 +17,10 @@ from horae.cli.cluster.install.directory import NodeDirectory
 from horae.cli.commands.serve import read_settings
 from horae.cli.main import main
 from horae.server.authority import fingerprint
-from node.base.keyring import Keyring
+from horae.server.needed_keys import check_required_keys
+from node.base.keyring import Keyring, read_keyring
 from node.launcher.ports import PortBlock
+from node.service.backups.format import needed_keys
 from statemachine.model.records import Secret
 from statemachine.protocol.commands import PutSecret
 from tests.support.certificates import Authority
@@ -152,6 +154,25 @@ def test_init_from_saved_keys_needs_a_restored_backup_that_they_fit(free: str) -
     write("saved/horae.toml", "keep_days = 7")
     output = cluster("init", free, "--from", "saved", exit_code=0)
     assert "no horae.toml" not in output and "backup_store" not in output
+
+
+@pytest.mark.parametrize("saved", [None, "", "another cluster's secret", CLUSTER_SECRET.decode()])
+def test_init_without_secrets_gives_up_only_what_the_saved_file_cannot_decrypt(free: str, saved: str | None) -> None:
+    with serve_in_thread() as server:
+        for arguments in (("secret", "set", "api-key"), ("cluster", "backup", "b")):
+            assert CliRunner().invoke(main, [*arguments, "--server", server.address], input="value").exit_code == 0
+    assert CliRunner().invoke(main, ["cluster", "restore", "b", "--data-dir", "node/data"]).exit_code == 0
+    flags, is_right = () if saved is None else ("--from", "saved"), saved == CLUSTER_SECRET.decode()
+    write("saved/secret" if saved else "saved/horae.toml", saved or "")
+    if not is_right:
+        assert "--without-secrets" in cluster("init", free, *flags, exit_code=1)
+    output = cluster("init", free, *flags, "--without-secrets", exit_code=0)
+    assert ("horae secret set api-key --team default" in output) != is_right
+    assert bool(needed_keys(Path("node/data"))) == is_right
+    keyring = read_keyring(Path("node/secret"))
+    check_required_keys(Path("node/data"), keyring, Path("node/secret"))
+    cluster("init", free, *flags, "--without-secrets", exit_code=0)
+    assert read_keyring(Path("node/secret")) == keyring
 
 
 def test_configuration_keeps_the_operators_settings_and_comments() -> None:
