@@ -175,14 +175,14 @@ class Schedule:
         return after_ms, until_ms
 
 
-def compile_schedule(spec: ScheduleSpec, job_id: str) -> Schedule:
-    """Compile a job's schedule, using a cache where possible. `job_id` matters only if an expression uses `H`.
+def compile_schedule(spec: ScheduleSpec, seed: str) -> Schedule:
+    """Compile a job's schedule, using a cache where possible. `seed` matters only if an expression uses `H`.
 
     Raises InvalidSchedule with the field, the reason and a suggested value.
     """
     if spec.run_at_ms is not None:
         return _compile_one_off(spec)
-    return _compile_cached(spec) or _compile(spec, job_id)
+    return _compile_cached(spec) or _compile(spec, seed)
 
 
 @lru_cache(maxsize=ONE_OFF_CACHE_SIZE)
@@ -202,12 +202,12 @@ def _uses_hash(expressions: tuple[str, ...]) -> bool:
     return any(isinstance(item, Hashed) for cron in parsed if isinstance(cron, Cron) for f in cron for item in f.items)
 
 
-def _compile(spec: ScheduleSpec, job_id: str) -> Schedule:
+def _compile(spec: ScheduleSpec, seed: str) -> Schedule:
     _check(spec)
     zone = known_zone(spec.tz)
     if spec.run_at_ms is not None:
         return Schedule(spec, OnceTicks(spec.run_at_ms), partial(describe_once, zone, spec.run_at_ms))
-    resolve = hash_resolver(job_id)
+    resolve = hash_resolver(seed)
     members = [canonical(e, resolve) if isinstance(e, Cron) else e for e in _parse_all(spec.expressions)]
     anchor_s = None
     if spec.interval_mode == "epoch":

@@ -138,26 +138,26 @@ def _earliest(*times_ms: int | None) -> int | None:
     return min((at_ms for at_ms in times_ms if at_ms is not None), default=None)
 
 
-def compile_moving(spec: MovingSpec, job_id: str) -> MovedSchedule:
+def compile_moving(spec: MovingSpec, seed: str) -> MovedSchedule:
     """Compile a schedule with its moves. Raise InvalidSchedule."""
-    return _with_moves(compile_schedule(spec, job_id), spec)
+    return _with_moves(compile_schedule(spec, seed), spec)
 
 
 _with_moves = lru_cache(maxsize=SCHEDULES_CACHED_MAX)(MovedSchedule)
 
 
-def check_movable(spec: ScheduleSpec, job_id: str) -> None:
+def check_movable(spec: ScheduleSpec, seed: str) -> None:
     """Raise InvalidSchedule unless a schedule may move its ticks. Moves are listed one by one, so they must be few."""
     if spec.run_at_ms is not None:
         raise InvalidSchedule(field="move_ticks", reason="applies only to recurring jobs; omit it for a one-off job")
-    count = sum(_ticks_a_day(expression, job_id) for expression in spec.expressions)
+    count = sum(_ticks_a_day(expression, seed) for expression in spec.expressions)
     if count > MOVED_TICKS_A_DAY_MAX:
         reason = f"allows at most {MOVED_TICKS_A_DAY_MAX} ticks a day, but the schedule has {count}; omit it"
         raise InvalidSchedule(field="move_ticks", reason=f"{reason} to skip the ticks of excluded days")
 
 
-def _ticks_a_day(expression: str, job_id: str) -> int:
+def _ticks_a_day(expression: str, seed: str) -> int:
     """Count the ticks on the first day that has any. No later day has more, apart from a clock change."""
-    schedule = compile_schedule(ScheduleSpec(expressions=(expression,), tz="UTC"), job_id)
+    schedule = compile_schedule(ScheduleSpec(expressions=(expression,), tz="UTC"), seed)
     midnight_ms = (schedule.next(-1) or 0) // DAY_MS * DAY_MS
     return schedule.count_between(midnight_ms - 1, midnight_ms + DAY_MS - 1)

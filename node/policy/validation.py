@@ -313,7 +313,7 @@ def _with_run_at(request: JobRequest, now_ms: int, errors: list[ErrorAt], *, is_
 
 
 def _parse_times(
-    request: JobRequest, job_id: str, now_ms: int, errors: list[ErrorAt], before: Job | None
+    request: JobRequest, seed: str, now_ms: int, errors: list[ErrorAt], before: Job | None
 ) -> Times | None:
     """Return the schedule and its first tick, or add to `errors` and return None."""
     if (request.schedule is None) == (request.run_at is None):
@@ -323,11 +323,11 @@ def _parse_times(
         spec = _schedule_spec(request, _zone(request))
         if spec.expressions:
             spec = with_interval_mode(spec, request.interval_mode, before)
-        schedule = compile_schedule(spec, job_id)
+        schedule = compile_schedule(spec, seed)
         if request.starts_at is not None and schedule.has_local_days:
             _check_anchor(request.starts_at, spec.tz)
         if request.move_ticks is not None:
-            check_movable(spec, job_id)
+            check_movable(spec, seed)
         if before is not None and has_same_ticks(with_moves_of(before, spec), before):
             return spec, schedule, schedule.next(now_ms)
         if before is None and request.max_runs is not None and request.runs_used >= request.max_runs:
@@ -341,7 +341,7 @@ def _parse_times(
     except InvalidSchedule as error:
         errors.append(_error_at(error))
         if error.field == "tz":
-            errors += _errors_in_any_zone(request, job_id)
+            errors += _errors_in_any_zone(request, seed)
         return None
 
 
@@ -365,10 +365,10 @@ def _check_anchor(starts_at: str, tz: str) -> None:
         raise InvalidSchedule(field="starts_at", reason=reason)
 
 
-def _errors_in_any_zone(request: JobRequest, job_id: str) -> Iterator[ErrorAt]:
+def _errors_in_any_zone(request: JobRequest, seed: str) -> Iterator[ErrorAt]:
     """Check the times in UTC, so that an invalid time zone does not hide other errors."""
     try:
-        compile_schedule(_schedule_spec(request, TZ_WITHOUT_WALL_TIMES), job_id)
+        compile_schedule(_schedule_spec(request, TZ_WITHOUT_WALL_TIMES), seed)
     except InvalidSchedule as error:
         yield _error_at(error)
 
