@@ -1,30 +1,23 @@
 """The `horae calendar` commands."""
 
 import datetime
-from collections.abc import Sequence
 from typing import Any, BinaryIO
 
 import click
 
+from horae.cli.commands.calendar_save import save, save_options, today
 from horae.cli.support.api import call, client_options
 from horae.cli.support.completers import complete_calendars
 from horae.cli.support.connection import server_option
 from horae.cli.support.output import Json, cell, sanitize, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
-from node.base.wording import plural
-lazy from horae.cli.imports.icalendar_days import InvalidCalendar, read_days  # Its libraries are slow to load.
+lazy from horae.cli.imports.icalendar_days import ImportedDays, Selection, read_days
+lazy from horae.cli.imports.icalendar_events import InvalidCalendar
 lazy from horae.cli.support.manifests import dump_yaml
 lazy from horae_sdk import AsyncClient
-lazy from node.base.clock import SystemClock
 
 IMPORT_YEARS = 10
 """Years after the present one for which an event that repeats forever is imported by default."""
-tz_option = click.option("--tz", help="Time zone of the dates. [default: each job's time zone]")
-version_option = click.option(
-    "--version",
-    type=click.IntRange(0),
-    help="Fail unless the calendar has this version. With 0, fail if it already exists.",
-)
 
 
 @click.group()
@@ -48,21 +41,18 @@ def calendar() -> None:
     required=True,
     help="Date (2026-12-25) or date range (2026-12-24/2027-01-01). Can be repeated.",
 )
-@tz_option
-@version_option
-@client_options
-def set_calendar(
-    server: str, output: str | None, name: str, days: tuple[str, ...], tz: str | None, version: int | None
-) -> None:
-    """Create a calendar or replace its days.
+@save_options
+def set_calendar(name: str, days: tuple[str, ...], **options: Any) -> None:
+    """Create a calendar or replace all its days.
 
-    The change applies to all ticks that have not fired yet.
+    The change applies to all ticks that have not fired yet. The command names the days that it removes. On a terminal,
+    it asks before it removes one that is still to come.
 
     \b
     Example:
       horae calendar set holidays --day 2026-12-25 --day 2026-12-31/2027-01-01
     """
-    _save(server, output, name, days, tz, version)
+    save(name, days, **options)
 
 
 @calendar.command("import")
@@ -84,62 +74,64 @@ def set_calendar(
 )
 @click.option(
     "--match",
-    "texts",
     multiple=True,
-    help="Import only events with this text in their title, description or categories. Can be repeated.",
+    help="Import only events with this text in their title, description or categories, even if they are observances. "
+    "Can be repeated.",
 )
-@tz_option
-@version_option
-@client_options
+@click.option(
+    "--exclude",
+    multiple=True,
+    help="Leave out events with this text in their title, description or categories. Can be repeated.",
+)
+@save_options
 def import_calendar(
-    server: str,
-    output: str | None,
     name: str,
     file: BinaryIO,
     first: datetime.datetime | None,
     last: datetime.datetime | None,
-    texts: tuple[str, ...],
-    tz: str | None,
-    version: int | None,
+    match: tuple[str, ...],
+    exclude: tuple[str, ...],
+    **options: Any,
 ) -> None:
     """Create a calendar or replace its days from an iCalendar (.ics) file, or from standard input with -.
 
-    It takes the days of all-day events, including their repetitions. Events with a time of day are left out.
+    It takes the days of all-day events, including their repetitions. It leaves out observances and events with a time
+    of day. Standard error lists the titles that were taken and left out, and the days that the calendar loses.
 
     \b
-    Example:
-      horae calendar import holidays holidays.ics --match 'Public holiday'
+    Examples:
+      horae calendar import holidays holidays.ics --dry-run
+      horae calendar import holidays holidays.ics --exclude 'Half day'
+      horae calendar import holidays holidays.ics --match 'Public holiday' --match 'Christmas Eve'
     """
-    year = datetime.datetime.fromtimestamp(SystemClock().wall_ms() / 1000, datetime.UTC).year
-    first_day = datetime.date(year - 1, 1, 1) if first is None else first.date()
-    last_day = datetime.date(year + IMPORT_YEARS, 12, 31) if last is None else last.date()
+    now = today()
+    first_day = datetime.date(now.year - 1, 1, 1) if first is None else first.date()
+    last_day = datetime.date(now.year + IMPORT_YEARS, 12, 31) if last is None else last.date()
     if last_day < first_day:
         raise click.BadParameter(f"must not be before the first day to import, {first_day}", param_hint="--until")
+    if not all(text.strip() for text in (*match, *exclude)):
+        raise click.UsageError("--match and --exclude need a text, because an empty one fits every event.")
+    where = sanitize(click.format_filename(file.name))
     try:
-        found = read_days(file, first_day, last_day, texts)
+        found = read_days(file, Selection(first=first_day, last=last_day, today=now, match=match, exclude=exclude))
     except InvalidCalendar as error:
-        raise click.ClickException(sanitize(f"{click.format_filename(file.name)}: {error}")) from None
-    _save(server, output, name, found.days, tz, version)
-    if found.timed_titles:
-        example = f"such as {found.timed_titles[0]!r}"
-        _warn(f"left out the events that have a time of day, {example} ({len(found.timed_titles)} in all)")
+        raise click.ClickException(f"{where}: {sanitize(str(error))}") from None
+    if found.titles:
+        click.echo(_titles_table(found), err=True)
+    if not found.days:
+        remedy = "check --from, --until, --match and --exclude"
+        raise click.ClickException(f"{where}: has no day off from {first_day} to {last_day}; {remedy}")
+    save(name, found.days, **options)
 
 
-def _save(server: str, output: str | None, name: str, days: Sequence[str], tz: str | None, version: int | None) -> None:
-    response = call(server, lambda client: client.put_calendar(name, days, tz=tz, version=version))
-    show(response, output, _saved_line)
-    for warning in response.get("warnings", ()):
-        _warn(warning)
-
-
-def _saved_line(item: Json) -> str:
-    spans = ([datetime.date.fromisoformat(day) for day in text.split("/")] for text in item["days"])
-    count = sum((span[-1] - span[0]).days + 1 for span in spans)
-    return f"calendar {cell(item['name'])}, {plural(count, 'day')}, version {item['version']}"
-
-
-def _warn(message: str) -> None:
-    click.echo(sanitize(f"warning: {message}"), err=True)
+def _titles_table(found: ImportedDays) -> str:
+    """Format a row for each title: first those that were taken, and then the others by their reason."""
+    titles = sorted(found.titles.items(), key=lambda item: (item[0].reason or "", item[1][0]))
+    rows = [
+        (f"left out: {title.reason}" if title.reason else "taken", dates[0], len(dates), title.text)
+        for title, dates in titles
+    ]
+    return table(("RESULT", "FIRST", "TIMES", "TITLE"), rows)
 
 
 @calendar.command("list")
