@@ -12,6 +12,7 @@ from horae.cli.support.output import Json, cell, combined, sanitize, show
 from node.base.wording import plural
 lazy from horae.cli.apply.writes import format_errors
 lazy from horae.cli.support.changes import Step, raise_problem, try_steps
+lazy from horae_sdk import AsyncClient
 lazy from node.base.clock import SystemClock
 lazy from node.interface.errors import Invalid
 lazy from node.policy.resources import CalendarRequest, calendar_of, days_of
@@ -49,7 +50,7 @@ def save(
 ) -> None:
     """Save a calendar and print it. On a terminal, ask before removing a day that is still to come."""
     try:
-        new = calendar_of(name, CalendarRequest(days=tuple(days)))
+        new = calendar_of(name, CalendarRequest(days=list(days)))
     except Invalid as invalid:
         raise CommandFailed("\n  ".join(["The calendar is invalid.", *map(sanitize, format_errors(invalid))])) from None
     old = call(server, lambda client: if_found(client.calendar(name)))
@@ -80,7 +81,7 @@ def _try(server: str, calendar: Json, version: int | None) -> Json:
     body = {"days": calendar["days"], "tz": calendar["tz"]}
     step = cast("Step", {"operation": "put_calendar", "name": calendar["name"], "body": body, "version": version})
 
-    async def work(client: Any) -> None:
+    async def work(client: AsyncClient) -> None:
         [result] = await try_steps(client, [step])
         raise_problem(result)
 

@@ -24,7 +24,7 @@ CPU_S_MAX = 10
 """A recurrence rule of a few bytes can repeat every second, or search for a date that never comes."""
 DAY = datetime.timedelta(days=1)
 _GOOGLE_HINT = re.compile(r"\n(To hide observances|[^\n]{0,200}Google[^\n]{0,80}\s>\s)[^\n]*\Z")
-"""The last line of an observance in Google's holiday calendars. In other languages too, it names a page of the settings."""
+"""The last line of an observance in Google's holiday calendars. Each translation names a settings page."""
 
 type Span = tuple[datetime.date, datetime.date]
 
@@ -108,7 +108,8 @@ def _judged(series: Series, selection: Selection) -> Iterator[tuple[Title, Span]
     for event in events:
         reason = "replaced by a later revision" if series.is_replaced else selection.objection(event)
         if not _is_all_day(event):
-            yield Title(title_of(event), reason or "has a time of day"), (event.start.date(),) * 2
+            day = datetime.date.fromordinal(event.start.toordinal())
+            yield Title(title_of(event), reason or "has a time of day"), (day, day)
         elif span := _span(event, selection):
             yield Title(title_of(event), reason), span
 

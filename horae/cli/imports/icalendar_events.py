@@ -67,7 +67,7 @@ def read_series(file: BinaryIO) -> Iterator[Series]:
     """Yield the events of a file. Raise InvalidCalendar."""
     for calendar in _calendars(file):
         by_uid: dict[str, list[icalendar.Event]] = defaultdict(list)
-        for event in calendar.walk("VEVENT"):
+        for event in calendar.events:
             by_uid[str(event.get("UID", id(event)))].append(event)
         for events in by_uid.values():
             yield from _series_of(events)
@@ -96,7 +96,8 @@ def _calendars(file: BinaryIO) -> list[icalendar.Calendar]:
     except UnreadableText as error:
         raise InvalidCalendar(str(error)) from None
     try:
-        lines = [line.strip() for line in Contentlines.from_ical(text) if _NEEDED_LINE.match(line)]
+        unfolded = Contentlines.from_ical(text)  # type: ignore[no-untyped-call]
+        lines = [line.strip() for line in unfolded if _NEEDED_LINE.match(line)]
         if not lines or lines[-1].upper() != "END:VCALENDAR":  # The parser drops a calendar that was cut off.
             raise ValueError("it does not end with END:VCALENDAR")
         # Bytes, because the parser would take a string without a line break for the name of a file.
