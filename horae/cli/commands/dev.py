@@ -25,7 +25,12 @@ SHUTDOWN_TIMEOUT_S = 2.0
     help="Directory for the node's data. [default: horae/dev in $XDG_STATE_HOME or ~/.local/state]",
 )
 @setting("--http", help="API listen address. [default: 127.0.0.1:8101, or a free port]")
-@setting("--log-level", type=click.Choice(LOG_LEVELS), default="warning", help="Minimum level of log messages.")
+@setting(
+    "--log-level",
+    type=click.Choice(LOG_LEVELS, case_sensitive=False),
+    default="warning",
+    help="Minimum level of log messages.",
+)
 @setting("--sso-config", type=FILE, help="Single sign-on settings, as for `horae serve`. Turns tokens on permanently.")
 @grpc_option
 @tag_option

@@ -7,7 +7,7 @@ from typing import Any, NoReturn
 import click
 from click.core import ParameterSource
 
-from horae.cli.support.config_file import config_options, print_settings
+from horae.cli.support.config_file import ConfiguredCommand, config_options, print_settings, usage_error
 from horae.cli.support.execution_options import execution_options, grpc_option, smtp_option
 from horae.cli.support.options import FILE, Duration, NumberRange, setting_for
 from horae.server.bind_policy import AUTH_MODES, PROBES
@@ -44,7 +44,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     return peers
 
 
-@click.command()
+@click.command(cls=ConfiguredCommand)
 @config_options
 @setting(
     "--data-dir",
@@ -137,7 +137,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 @setting("--raft-tls-ca", type=FILE, help="CA certificate (PEM) for verifying Raft peers.")
 @setting(
     "--auth",
-    type=click.Choice(AUTH_MODES),
+    type=click.Choice(AUTH_MODES, case_sensitive=False),
     help="Authentication mode. 'tokens' permanently requires tokens on every node; teams then need permission for "
     "targets other than http, task and noop (`horae team set --target-types`). 'none' allows requests without a "
     "token, unless any node has ever enabled tokens. "
@@ -267,7 +267,7 @@ def serve(print_config: bool, **options: Any) -> None:
     try:
         ServeSettings(**options).validate()
     except ConfigError as error:
-        raise click.UsageError(str(error)) from None
+        raise usage_error(error) from None
     print_settings(click.get_current_context(), options)
 
 
@@ -275,11 +275,11 @@ def read_settings(config: Path) -> ServeSettings:
     """Return the settings with which `horae serve --config` would run. Raises UsageError."""
     with serve.make_context("horae serve", ["--config", str(config)]) as context:
         options = {name: value for name, value in context.params.items() if name != "print_config"}
-    settings = ServeSettings(**options)
-    try:
-        settings.validate()
-    except ConfigError as error:
-        raise click.UsageError(str(error)) from None
+        settings = ServeSettings(**options)
+        try:
+            settings.validate()
+        except ConfigError as error:
+            raise usage_error(error) from None
     return settings
 
 
@@ -288,4 +288,4 @@ def run(options: dict[str, Any], on_listening: Callable[[], None] | None = None)
     try:
         raise SystemExit(run_node(ServeSettings(**options), on_listening))
     except ConfigError as error:
-        raise click.UsageError(str(error)) from None
+        raise usage_error(error) from None

@@ -5,7 +5,7 @@ from typing import Any
 
 import click
 
-from horae.cli.support.config_file import config_options, print_settings
+from horae.cli.support.config_file import ConfiguredCommand, config_options, print_settings, usage_error
 from horae.cli.support.execution_options import execution_options
 from horae.cli.support.options import FILE, setting
 from horae.server.worker_settings import WorkerSettings
@@ -13,7 +13,7 @@ from node.base.config import ConfigError
 lazy from horae.server.worker import run_worker
 
 
-@click.command()
+@click.command(cls=ConfiguredCommand)
 @config_options
 @setting(
     "--join",
@@ -64,4 +64,4 @@ def worker(print_config: bool, **options: Any) -> None:
             return
         raise SystemExit(run_worker(settings))
     except ConfigError as error:
-        raise click.UsageError(str(error)) from None
+        raise usage_error(error) from None

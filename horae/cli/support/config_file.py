@@ -11,6 +11,7 @@ from click.core import ParameterSource
 lazy import tomlkit
 
 from horae.cli.support.options import FILE, Duration, setting
+from node.base.config import ConfigError
 from node.base.text import UnreadableText, read_toml
 
 NOT_SETTINGS = frozenset({"config", "print_config", "help"})
@@ -24,12 +25,40 @@ ORIGINS = {
     ParameterSource.DEFAULT_MAP: "file",
     ParameterSource.DEFAULT: "default",
 }
+_FILE_KEY = f"{__name__}.file"
+
+
+class ConfiguredCommand(click.Command):
+    """A command whose errors name the --config file if the wrong or missing setting belongs in it."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.BadParameter as error:
+            name = error.param.name if error.param else None
+            if not name or not (place := _place_of(ctx, name)):
+                raise
+            is_missing = isinstance(error, click.MissingParameter)
+            raise click.UsageError(f"{place}{name}: {'is required' if is_missing else error.message}", ctx) from None
+
+
+def usage_error(error: ConfigError) -> click.UsageError:
+    """Return the error for invalid settings of the current command. Its message starts with a setting's name."""
+    name = re.split(r"[\s:]", str(error), maxsplit=1)[0].replace("-", "_")
+    return click.UsageError(f"{_place_of(click.get_current_context(), name)}{error}")
+
+
+def _place_of(context: click.Context, name: str) -> str:
+    """Return the start of a message about a setting: the --config file, unless a flag or a variable overrides it."""
+    is_overridden = context.get_parameter_source(name) in (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT)
+    return f"--config {context.meta[_FILE_KEY]}: " if _FILE_KEY in context.meta and not is_overridden else ""
 
 
 def load_settings(context: click.Context, parameter: click.Parameter, path: Path | None) -> Path | None:
     """Load the --config file as the defaults of the command's options. Raises UsageError."""
     if path is not None:
         context.default_map = read_config(context.command, path)
+        context.meta[_FILE_KEY] = path
     return path
 
 

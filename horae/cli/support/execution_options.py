@@ -151,8 +151,8 @@ execution_options = combined(
         help="Stop commands and containers after --shutdown-timeout, instead of leaving them running for the next "
         "start. They then get their kill_grace_s, up to another --shutdown-timeout.",
     ),
-    setting("--log-level", type=click.Choice(LOG_LEVELS), help="Minimum level of log messages."),
-    setting("--log-format", type=click.Choice(LOG_FORMATS), help="Format of log messages."),
+    setting("--log-level", type=click.Choice(LOG_LEVELS, case_sensitive=False), help="Minimum level of log messages."),
+    setting("--log-format", type=click.Choice(LOG_FORMATS, case_sensitive=False), help="Format of log messages."),
     setting(
         "--otel-endpoint",
         metavar="URL",

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from horae.cli.cluster.install.directory import NodeDirectory
-from horae.cli.commands.serve import serve
+from horae.cli.commands.serve import read_settings, serve
 from horae.cli.main import main
 from horae.cli.support.config_file import ORIGINS, read_config, settings_of
 from horae.server.settings import ServeSettings
@@ -257,3 +257,44 @@ def test_printed_settings_can_be_read_back() -> None:
     flags += ["--cluster-secret-file", "/s"]
     settings = tomllib.loads(CliRunner().invoke(main, ["serve", *flags, "--print-config"]).stdout)
     assert (settings["data_dir"], settings["tags"]) == ("/𠮷田", {"site": "𠮷"})
+
+
+def test_choices_ignore_case(served: list[ServeSettings], file: Path) -> None:
+    file.write_text(LEAST + 'log_level = "INFO"\nauth = "None"\n')
+    horae("--config", str(file), environment={"HORAE_LOG_FORMAT": "JSON"})
+    assert [(one.log_level, one.log_format, one.auth) for one in served] == [("info", "json", "none")]
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        (LEAST + "log_level = 'loud'", "log_level"),
+        (LEAST + "http = 'a'", "http"),
+        (LEAST + "tls_cert = '/'", "tls_cert"),
+        (LEAST + "public_url = 'a'", "public-url"),
+        (LEAST.replace('node_id = "n1"', ""), "node_id"),
+    ],
+    ids=["choice", "address", "path", "url", "missing"],
+)
+def test_error_names_the_file(served: list[ServeSettings], file: Path, text: str, name: str) -> None:
+    file.write_text(text)
+    for flags in ((), ("--print-config",)):
+        assert f"--config {file}: {name}" in horae("--config", str(file), *flags).stderr
+    with pytest.raises(click.UsageError, match=f"--config {file}: {name}"):
+        read_settings(file)
+
+
+def test_error_in_a_flag_or_variable_does_not_name_the_file(served: list[ServeSettings], file: Path) -> None:
+    for name, value in {"log-level": "loud", "http": "a"}.items():
+        variable = {f"HORAE_{name.upper().replace('-', '_')}": value}
+        for result in (
+            horae("--config", str(file), f"--{name}", value),
+            horae("--config", str(file), environment=variable),
+        ):
+            assert result.exit_code == 2
+            assert str(file) not in result.stderr
+
+
+def test_error_of_a_cluster_worker_names_its_file(file: Path) -> None:
+    file.write_text("join = 'ftp://a'\ntoken_file = 't'\n")
+    assert f"--config {file}: join" in CliRunner().invoke(main, ["worker", "--config", str(file)]).stderr
