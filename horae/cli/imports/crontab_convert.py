@@ -14,6 +14,7 @@ from horae.cli.imports.crontab_parser import Entry, read_crontab
 from horae.cli.imports.crontab_users import is_not_a_user, may_be_user, starts_with_user
 from horae.cli.imports.entry import Imported
 from horae.cli.imports.merge import digest
+from horae.cli.imports.shell_variables import inherited_variable_notes
 from node.cron.syntax.errors import InvalidSchedule
 from node.cron.syntax.steps import is_wildcard, replace_oversized_steps
 from node.cron.validate import validate_expression
@@ -31,6 +32,8 @@ VARIABLE_NOTES = {
     "RANDOM_DELAY": "becomes jitter_s, a fixed random delay per job; Debian's cron ignores it",
     "MAILFROM": "does not set the sender; the nodes' --smtp-url does",
     "CONTENT_TYPE": "does not apply to Horae's mail",
+    "CONTENT_TRANSFER_ENCODING": "does not apply to Horae's mail",
+    "MLS_LEVEL": "does not set the command's SELinux level",
     "LOGNAME": "ignored, as in cron",
 }
 LINE_NOTES = {
@@ -207,6 +210,7 @@ def _notes(entry: Entry, crontab: Crontab, job: Mapping[str, Any]) -> Iterator[s
     yield f"needs a node with --allow-users {user}" if user else "runs as the node's user; pass --user to change that"
     if crontab.is_system is None and may_be_user(entry.command):
         yield f"{entry.command.split()[0]} is not a program on this machine; if it is a user, pass --system"
+    yield from inherited_variable_notes(entry.command, variables)
     yield SANDBOX_NOTE
     yield from _matching(SANDBOX_NOTES, f"{entry.command} {variables.get('PATH', '')}")
     yield from (f"{name}: {note}" for name, note in VARIABLE_NOTES.items() if variables.get(name))

@@ -15,7 +15,7 @@ from horae.cli.imports.entry import DEFAULT_CLUSTER, Imported, Outcome, Scope
 from horae.cli.imports.options import ImportOptions
 from horae.cli.imports.reconcile import Reconciler, error_lines, manifest_of, name_duplicates, origin_key
 from horae.cli.imports.report import report
-from horae.cli.imports.secrets import movable_credentials, refer_to_secrets, store_secrets
+from horae.cli.imports.secrets import note_placeholders, refer_to_secrets, store_secrets
 from horae.cli.support.api import ClusterUnavailable, CommandFailed, call
 from horae.cli.support.manifests import (
     Document,
@@ -26,7 +26,6 @@ from horae.cli.support.manifests import (
     read_manifests,
 )
 from horae.cli.support.output import sanitize
-from httpapi.formats.job_warnings import NOT_ENCRYPTED, credential_warning
 from node.base.clock import SystemClock
 from node.base.wording import plural
 from node.cron.schedule import compile_schedule, instant_text, pin_tzdata
@@ -54,6 +53,7 @@ def run_import(imported: Sequence[Imported], options: ImportOptions, *, noun: st
     try:
         if options.output == "yaml":
             name_duplicates(outcomes)
+            note_placeholders(imported)
             _store_secrets(outcomes, options)
         else:
             _apply(outcomes, options, scope)
@@ -139,13 +139,6 @@ def _describe(entry: Imported, now_ms: int) -> None:
     assert entry.body is not None
     # An existing job may have times in the past. Those of a new job are checked when it is created.
     desired = read_desired(manifest_of(entry, entry.body.get("name")), team=None, now_ms=0)
-    movable = list(movable_credentials(entry))
-    entry.notes += (
-        f"{one.path} {NOT_ENCRYPTED} To store it as a secret, pass --store-secrets."
-        if one in movable
-        else credential_warning(one)
-        for one in desired.new_secrets
-    )
     schedule = compile_schedule(desired.schedule, PLACEHOLDER_ID)
     entry.description = schedule.describe()
     entry.ticks = [instant_text(tick_ms) for tick_ms in schedule.between(now_ms, LAST_S * 1000, TICKS_SHOWN)]

@@ -110,7 +110,8 @@ def _command_text(target: Json) -> str:
 
 def _yaml(item: Outcome, entry: Imported) -> str:
     comments = [f"{entry.where}: {entry.text}", *(f"note: {note}" for note in entry.notes)]
-    return "".join(f"# {sanitize(comment)}\n" for comment in comments) + dump_yaml(manifest_of(entry, item.name))
+    manifest = with_placeholders(manifest_of(entry, item.name))
+    return "".join(f"# {sanitize(comment)}\n" for comment in comments) + dump_yaml(manifest)
 
 
 def _as_json(item: Outcome) -> Json:

@@ -9,6 +9,7 @@ import msgspec
 
 from executor.base.secret_refs import escape_references
 from horae.cli.imports.go_cron import duration_s
+from horae.cli.imports.shell_variables import inherited_variable_notes
 from node.base.shell import split_command
 from statemachine.model.job_spec import TIMEOUT_S_MAX
 
@@ -61,6 +62,10 @@ def _shell(config: dict[str, str], notes: list[str]) -> tuple[dict[str, Any], fl
     env = {name: escape_references(value) for name, has_value, value in pairs if has_value}
     target: dict[str, Any] = {"type": "command", "argv": argv, "env": env, "allow_daemons": True}
     notes.append("commands do not inherit the environment or the working directory of Dkron's agent")
+    if argv[1:-1] == ["-c"]:
+        notes += inherited_variable_notes(argv[-1], {*env, "ENV_JOB_NAME"})
+    if any(text.strip() and not has_value for text, has_value, _ in pairs):
+        notes.append("executor_config.env: a part without = is dropped, because each comma starts another variable")
     if "cwd" in config:
         target["cwd"] = config.pop("cwd")
     if "payload" in config:

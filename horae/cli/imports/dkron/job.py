@@ -82,6 +82,8 @@ def _convert(job: DkronJob, settings: Settings, notes: list[str]) -> dict[str, A
         body |= _schedule(job, settings.tz, notes)
     except ValueError as error:
         raise ValueError(f"schedule: {error}") from None
+    if "schedule" not in body and (job.starts_at or job.expires_at):
+        notes.append("starts_at and expires_at: ignored, because the job does not repeat")
     body |= _placement(job.tags, settings.is_one_node, notes)
     body |= {"overlap_policy": "skip" if job.concurrency == "forbid" else "allow", "max_retries": job.retries}
     if job.concurrency == "forbid" and "all_nodes" in body:

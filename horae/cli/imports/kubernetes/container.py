@@ -178,6 +178,13 @@ class _Reader(Reader):
         else:
             self.reject(path, f"unsupported ({message}); use --target kubernetes, or --lossy to drop it")
 
+    def expand(self, text: str, variables: Mapping[str, str], path: str) -> str:
+        """Expand a text, and name the variables that only Kubernetes could set. `$(date)` is meant for a shell."""
+        for found in _REFERENCE.finditer(text):
+            if (name := found["name"]) and name.isupper() and name not in variables:
+                self.note(path, f"$({name}) stays as it is, because env does not give it a value")
+        return expand_variables(text, variables)
+
     def leftover(self, path: str, value: Any) -> None:
         if is_harmless(path, value):
             return
@@ -223,6 +230,8 @@ def _pod(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
     job: dict[str, Any] = {}
     selector = reader.take(members, "nodeSelector", _POD, dict) or {}
     tags = {name: value for name, value in selector.items() if name != "kubernetes.io/os"}
+    if selector.get("kubernetes.io/os", "linux") != "linux":
+        reader.unsupported(f"{_POD}.nodeSelector.kubernetes.io/os", "Horae's nodes run Linux")
     if tags:
         job["run_on"] = tags
         shown = " ".join(f"--tag {name}={value}" for name, value in tags.items())
@@ -252,7 +261,7 @@ def _container(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
     for name, ours in (("command", "entrypoint"), ("args", "command")):
         words = reader.take(members, name, _CONTAINER, list)
         if words:
-            target[ours] = [expand_variables(str(word), variables) for word in words]
+            target[ours] = [reader.expand(str(word), variables, f"{_CONTAINER}.{name}") for word in words]
     if variables:
         target["env"] = variables
     if workdir := reader.take(members, "workingDir", _CONTAINER, str):
@@ -290,7 +299,7 @@ def _variables(reader: _Reader, entries: list[Any], path: str) -> dict[str, str]
                 f"the value comes from a {kinds}; use a literal or ${{secret:NAME}}, see `horae secret set`",
             )
         else:
-            variables[name] = expand_variables(value or "", variables)
+            variables[name] = reader.expand(value or "", variables, f"{path}.{name}")
         reader.finish(members, f"{path}[{number}]")
     return variables
 

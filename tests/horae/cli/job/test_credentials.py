@@ -61,12 +61,11 @@ def crontab(tmp_path: Path) -> Path:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("output", ["table", "json"])
-def test_import_names_its_credentials_without_showing_them(horae: Horae, crontab: Path, output: str) -> None:
+@pytest.mark.parametrize("output", ["table", "json", "yaml"])
+def test_import_shows_no_credential(horae: Horae, crontab: Path, output: str) -> None:
     text = horae("crontab", "import", str(crontab), "--tz", "UTC", "-o", output).output
     assert "hunter2" not in text
-    assert "target.env.PGPASSWORD looks like" in text and "target.argv[2] looks like" in text
-    assert "--store-secrets" in text
+    assert "mysqldump -p********" in text
 
 
 def test_import_applies_a_changed_credential(horae: Horae, server: Server, crontab: Path) -> None:
