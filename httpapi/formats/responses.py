@@ -694,7 +694,7 @@ class AuditResponse(ResponseBody, frozen=True, kw_only=True):
         str,
         doc(
             "The caller: `token:TEAM/NAME` (`*` for all teams, `?` if unknown), `sso:NAME`, `jwt:NAME`, "
-            "`anonymous` or `cluster-key`."
+            "`anonymous`, `cluster-key`, or `unauthenticated` for a denied request without valid credentials."
         ),
     ]
     address: Annotated[str, doc("Address of the client, or of the node that forwarded the request.")]

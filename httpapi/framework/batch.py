@@ -17,10 +17,11 @@ from msgspec.structs import replace
 
 from httpapi.aiohttp_adapter import HttpProcessingError
 from httpapi.formats import render
-from httpapi.formats.problem import Interrupted, TooSlow, Unexpected, problem, unreadable_body
+from httpapi.formats.problem import Forbidden, Interrupted, TooSlow, Unexpected, problem, unreadable_body
 from httpapi.framework.job_requests import job_request
 from httpapi.framework.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S, check_idempotency_key, decode_json
 from httpapi.framework.time_slices import SLICE_S
+from node.interface.access import CALLER
 from node.interface.audit_trail import trail
 from node.interface.errors import HoraeError, Invalid, Overloaded, TooLarge, damage_error
 from node.interface.jobs import JobCreated, JobName, JobPut, NewJob
@@ -205,6 +206,8 @@ class Batch:
                 raise Invalid.of_field("name", f"line {first} has the same name; send each job once")
             return JobPut(job=name, request=replace(job, idempotency_key=None), idempotency_key=key)
         except HoraeError as error:
+            if isinstance(error, Forbidden) and (caller := CALLER.get()):
+                self._scheduler.audit.denials.record(caller, caller.address, "POST /v1/jobs:batch", error)
             return error.with_traceback(None)  # The frames would keep the decoded line in memory.
         except Exception as error:
             return _unexpected(number, error)

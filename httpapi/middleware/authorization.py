@@ -15,7 +15,7 @@ from aiohttp.typedefs import Handler, Middleware
 
 from httpapi.formats.problem import Forbidden
 from httpapi.framework.proxy import client_address
-from httpapi.framework.routing import TOKEN_ONLY_ROLES, RouteRole, endpoint_of
+from httpapi.framework.routing import SCHEDULER, TOKEN_ONLY_ROLES, RouteRole, endpoint_of
 from httpapi.sso.sign_on import SIGN_ON, session_token
 from node.interface.access import CALLER, Caller
 from node.interface.errors import HoraeError, Unauthorized, Unavailable
@@ -29,6 +29,7 @@ ATTEMPT_TOKEN_PREFIX = "hrc_"
 TEAM_HEADER = "Horae-Team"
 TARGET = "target"
 """The caller ID given to requests that authenticate with an attempt's completion token."""
+_AUTHENTICATED = web.RequestKey("authenticated", Caller)
 _RECHECK: web.RequestKey[partial[Any]] = web.RequestKey("recheck", partial)
 
 RECHECK_S = 1.0
@@ -122,14 +123,24 @@ async def _authorize(request: web.Request, scheduler: Scheduler, access: Access)
         return Caller(caller_id=ANONYMOUS, name=ANONYMOUS, role="admin", address=address)
     token = _bearer_token(request)
     if role == "attempt" and token.startswith(ATTEMPT_TOKEN_PREFIX):
-        return _target_caller(scheduler, request.match_info["run_id"], token, address)
+        caller = request[_AUTHENTICATED] = _target_caller(scheduler, request.match_info["run_id"], token, address)
+        return caller
     is_jwt = "." in token and request.app[SIGN_ON].providers
     authenticate = request.app[SIGN_ON].authenticate if is_jwt else scheduler.tokens.authenticate
     request[_RECHECK] = partial(authenticate, token)
     caller = replace(await authenticate(token), address=address, credential=f"Bearer {token}")
     if caller.roles and (team := request.headers.get(TEAM_HEADER)) in caller.roles and team != ALL_TEAMS:
         caller = replace(caller, default_team=team)
+    request[_AUTHENTICATED] = caller
     return _with_role(caller, role)
+
+
+def record_denial(request: web.Request, error: HoraeError) -> None:
+    """Log and audit an error of the request, if it is about the caller's credentials or permissions."""
+    if isinstance(error, Unauthorized | Forbidden):
+        route = request.match_info.route
+        operation = "unknown path" if route.resource is None else f"{route.method} {route.resource.canonical}"
+        request.app[SCHEDULER].audit.denials.record(request.get(_AUTHENTICATED), client_address(request), operation, error)
 
 
 @contextmanager

@@ -19,6 +19,7 @@ from httpapi.formats.problem import (
 )
 from httpapi.framework.proxy import client_address
 from httpapi.framework.time_slices import TimeSlices
+from httpapi.middleware.authorization import record_denial
 from node.interface.errors import HoraeError, damage_error
 
 PATH_LENGTH_COMPARED = 100
@@ -37,6 +38,7 @@ def problems(slices: TimeSlices) -> Middleware:
         try:
             return await handler(request)
         except HoraeError as error:
+            record_denial(request, error)
             return problem_response(error, method=request.method)
         except HTTPException as error:
             return await slices.run(_from_aiohttp(request, error))  # suggesting a path takes milliseconds

@@ -18,7 +18,7 @@ from httpapi.framework.job_requests import job_names, job_request, patched_reque
 from httpapi.framework.parsing import checked_reason, merge_idempotency_keys
 from httpapi.framework.respond import json_response
 from httpapi.framework.routing import Routes
-from httpapi.middleware.authorization import acting_as
+from httpapi.middleware.authorization import acting_as, record_denial
 from httpapi.routes import groups, jobs, schedules, teams
 from node.interface.audit_trail import trail
 from node.interface.errors import HoraeError, Invalid, OutcomeUnknown, PreconditionFailed, Unavailable
@@ -92,7 +92,7 @@ RESULTS = {200: Response("One result per change.", ChangesValidatedResponse)}
 
 
 @route("POST", "/v1/changes", role="operator", scope=scopes.in_handler, example=EXAMPLE, responses=RESULTS)
-async def make(api: Scheduler, body: ChangesBody) -> web.Response:
+async def make(api: Scheduler, request: web.Request, body: ChangesBody) -> web.Response:
     """Make a sequence of changes.
 
     Each change succeeds or fails by itself, and has its own audit entry. Consecutive changes with the same operation
@@ -105,6 +105,9 @@ async def make(api: Scheduler, body: ChangesBody) -> web.Response:
         outcomes = [unavailable] * len(group) if unavailable else await _make_audited(api, group)
         if any(isinstance(outcome, Unavailable | OutcomeUnknown) for outcome in outcomes):
             unavailable = Unavailable()
+        for outcome in outcomes:
+            if isinstance(outcome, HoraeError):
+                record_denial(request, outcome)
         results += map(_result, outcomes)
     return json_response({"results": results})
 

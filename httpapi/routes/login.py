@@ -24,6 +24,7 @@ from httpapi.framework import scopes
 from httpapi.framework.proxy import client_address, public_path
 from httpapi.framework.respond import json_response
 from httpapi.framework.routing import Routes
+from httpapi.middleware.authorization import record_denial
 from httpapi.middleware.rate_limit import RateLimit, client_of, loop_time_s
 from httpapi.routes.ui import UI_POLICY
 from httpapi.sso.sign_on import SESSION_COOKIE, SIGN_ON, base_url, caller_of, get_cookie, set_cookie
@@ -159,6 +160,7 @@ async def callback(api: Scheduler, request: web.Request) -> web.Response:
             raise Unauthorized("This sign-in has expired, was replaced by a newer one, or began in another browser.")
         created = await _sign_in(api, request, code, verifier, base_url(request) + CALLBACK_PATH)
     except HoraeError as error:
+        record_denial(request, error)
         return _failure_page(request, error)
     response = web.Response(status=302, headers={"Location": public_path(request, _dashboard_page(unquote(page)))})
     set_cookie(request, response, SESSION_COOKIE, created.text, LOGIN_S)

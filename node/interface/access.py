@@ -88,6 +88,7 @@ AuditAction = Literal[
     "forget_history",
     "test_notification",
     "revoke_owner",
+    "deny_request",
 ]
 """Audited operations that are not state machine commands."""
 AUDIT_VERBS: tuple[str, ...] = (

@@ -11,10 +11,11 @@ from msgspec.structs import asdict
 from node.interface.errors import Conflict, HoraeError, PreconditionFailed
 from node.interface.jobs import JobName, JobRef
 from node.interface.paging import Page, PageOptions
-from node.service.core.base import BaseService
+from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import encode_cursor, in_turns, invalid_cursor
 from node.service.core.proposer import in_slices, refusal_code
 from node.service.core.reads import find_job
+from node.service.denials import Denials
 from statemachine.access.audit_actions import action_in, verb_in
 from statemachine.access.audit_actor import TOKEN_PREFIX, actor_of
 from statemachine.model.limits import AUDIT_OVERFLOW_MAX, INT_MAX
@@ -78,6 +79,10 @@ ANY_CHANGE = AuditFilter()
 
 class Audit(BaseService):
     """The audit log."""
+
+    def __init__(self, deps: Dependencies) -> None:
+        super().__init__(deps)
+        self.denials = Denials(deps.proposer)
 
     async def list(self, *, where: AuditFilter = ANY_CHANGE, **page: Unpack[PageOptions]) -> Page[AuditView]:
         """List entries, newest first. A short or empty page can still have a next cursor."""

@@ -215,6 +215,17 @@ async def test_every_method_needs_a_token_and_hides_other_teams(backend: Backend
         assert (await rpc("GetJob", viewer, job_id=job_id)).version == 1
 
 
+async def test_denied_calls_are_audited(backend: Backend) -> None:
+    viewer, admin = await backend.create_token("viewer"), await backend.auth()
+    async with served(backend, access=TOKENS) as rpc:
+        for token in ("hor_wrong", viewer):
+            await rpc("ReplaceGroup", token, group="mail").code()
+        found = (await (await rpc.http.get("/v1/audit?verb=deny_request", headers=admin)).json())["items"]
+    assert [(one["outcome"], one["about"], one["address"]) for one in found] == [
+        (outcome, "PUT /v1/groups/{group}", "127.0.0.1") for outcome in ("forbidden", "unauthorized")
+    ]
+
+
 @pytest.mark.slow
 async def test_new_limits_keep_a_group_paused(rpc: Api) -> None:
     await rpc("ReplaceGroup", group="mail", max_concurrent=1)

@@ -9,9 +9,9 @@ from tests.support.httpapi.fixtures import serve
 
 
 @pytest.mark.parametrize("host", ["evil.example", "evil.example:8101", "127.0.0.1.evil.example", "10.0.0.8", "[", ""])
-async def test_foreign_host_header_is_rejected(empty_api: ClientSession, host: str) -> None:
+async def test_foreign_host_header_is_rejected(api: TestClient, host: str) -> None:
     for path in ("/v1/jobs", "/metrics", "/nowhere"):
-        response = await empty_api.get(path, headers={"Host": host})
+        response = await api.get(path, headers={"Host": host})
         assert (response.status, response.content_type) == (403, "application/problem+json"), path
 
 
@@ -34,16 +34,16 @@ async def test_host_is_checked_only_on_loopback_listeners(
 @pytest.mark.parametrize(
     "origin", ["https://evil.example", "null", "http://localhost:1", "http://127.0.0.1", "http://["]
 )
-async def test_cross_origin_write_is_rejected(empty_api: ClientSession, origin: str) -> None:
+async def test_cross_origin_write_is_rejected(api: TestClient, origin: str) -> None:
     headers = {"Origin": origin}
     for response in (
-        await empty_api.post("/v1/jobs", json=JOB, headers=headers),
-        await empty_api.post("/v1/jobs/a:run", headers=headers),
-        await empty_api.delete("/v1/jobs/a", headers=headers),
+        await api.post("/v1/jobs", json=JOB, headers=headers),
+        await api.post("/v1/jobs/a:run", headers=headers),
+        await api.delete("/v1/jobs/a", headers=headers),
     ):
         assert response.status == 403
         assert (await response.json())["outcome"] == "definite"
-    assert (await (await empty_api.get("/v1/jobs")).json())["items"] == []
+    assert (await (await api.get("/v1/jobs")).json())["items"] == []
 
 
 async def test_same_origin_write_is_accepted(api: TestClient) -> None:

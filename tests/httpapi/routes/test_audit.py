@@ -69,14 +69,6 @@ async def test_about_matches_a_job_by_name(api: TestClient, backend: Backend) ->
     assert [entry["about"] for entry in found["items"]] == ["A"]
 
 
-async def test_failed_authentication_adds_no_entry(backend: Backend) -> None:
-    async with serve(backend, access=Access(requires_tokens=True)) as api:
-        admin = await backend.auth("admin")
-        for status, headers in ((401, {"Authorization": "Bearer hor_wrong"}), (403, await backend.auth("viewer"))):
-            assert (await api.put("/v1/teams/red", json={}, headers=headers)).status == status
-        assert (await (await api.get("/v1/audit", headers=admin)).json())["items"] == []
-
-
 async def test_removed_overflow_is_counted(api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit_retention, "AUDIT_DAILY_MAX", 0)
     monkeypatch.setattr(audit_retention, "AUDIT_OVERFLOW_MAX", 1)
