@@ -63,9 +63,9 @@ class Calendars(BaseService):
         calendar = calendar_of(name, request)
         if may_repeat:
             with await self._reads.open() as (view, _):
-                stored = view.calendar(name)
+                stored, deleted = view.calendar(name), view.deleted_version("calendar", name)
             has_days = stored is not None and (stored.spans, stored.tz) == (calendar.spans, calendar.tz)
-            if stored is not None and has_days and is_next_version(stored.version, expected_version):
+            if stored is not None and has_days and is_next_version(stored.version, expected_version, deleted):
                 return stored
         command = PutCalendar(now_ms=self._clock.wall_ms(), calendar=calendar, expected_version=expected_version)
         reply = await self._proposer.propose(command)

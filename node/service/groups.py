@@ -103,10 +103,10 @@ class Groups(BaseService):
         """Apply `change` as a compare-and-set, so that a pause and a new limit never undo each other."""
         for _ in range(TRIES_MAX):
             with await self._reads.open() as (view, _):
-                stored = view.group(team, name)
+                stored, deleted = view.group(team, name), view.deleted_version("group", team, name)
             spec, version = change(stored), 0 if stored is None else stored.version
             is_saved = stored is not None and spec == _spec(stored, paused=stored.paused)
-            is_repeat = may_repeat and is_saved and is_next_version(version, expected_version)
+            is_repeat = may_repeat and is_saved and is_next_version(version, expected_version, deleted)
             if expected_version not in (None, version) and not is_repeat:
                 raise PreconditionFailed
             if is_saved:

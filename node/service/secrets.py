@@ -11,7 +11,7 @@ from executor.base.secret_refs import NAME_RULE, SECRET_VALUE_CHARS_MIN, is_secr
 from node.base.clock import rfc3339
 from node.base.encryption import DecryptionError, MissingKey, SecretCipher
 from node.base.names import identifier_error
-from node.interface.errors import Conflict, FieldError, Invalid, NotFound, Unavailable
+from node.interface.errors import Conflict, FieldError, Invalid, NotFound, PreconditionFailed, Unavailable
 from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.interface.responses import SecretResponse
 from node.service.core.base import BaseService, Dependencies
@@ -100,16 +100,19 @@ class Secrets(BaseService):
         await self._check_key()
         for _ in range(TRIES_MAX):
             with await self._reads.open() as (view, _):
-                stored = view.secret(team, name)
+                stored, deleted = view.secret(team, name), view.deleted_version("secret", team, name)
             current = 0 if stored is None else stored.version
-            may_be_saved = expected_version is None or (may_repeat and is_next_version(current, expected_version))
+            is_repeat = may_repeat and is_next_version(current, expected_version, deleted)
+            may_be_saved = expected_version is None or is_repeat
             if stored is not None and may_be_saved and self._has_value(stored, request.value):
                 return _metadata(stored)
-            version = current if expected_version is None else expected_version
-            reply = await self._proposer.propose(self._put_command(team, name, version, request.value))
+            if expected_version not in (None, current):
+                raise PreconditionFailed
+            secret = Secret(team=team, name=name, version=(current or deleted) + 1, sealed=b"")
+            reply = await self._proposer.propose(self._put_command(secret, current, request.value))
             if reply.code == "secrets_limit":
                 raise Conflict(f"The limit on secrets is reached: {reply.detail}. Delete one first.")
-            if reply.code != "version_conflict" or expected_version is not None:
+            if reply.code != "version_conflict":
                 expect_ok(reply)
                 return (await read_after_commit("The secret was saved", self.get(name, team=team)))[0]
         raise Unavailable("The secret was modified concurrently; no change was applied. Retry the request.")
@@ -138,8 +141,7 @@ class Secrets(BaseService):
                 "Remove the references first, or force the deletion."
             )
 
-    def _put_command(self, team: str, name: str, version: int, value: str) -> PutSecret:
-        secret = Secret(team=team, name=name, version=version + 1, sealed=b"")
+    def _put_command(self, secret: Secret, version: int, value: str) -> PutSecret:
         try:
             secret = self._cipher.encrypt(secret, value, self._deps.random_bytes)
         except MissingKey:

@@ -67,7 +67,7 @@ class Teams(BaseService):
             raise Invalid(errors=errors)
         check_destinations(self._deps, request.notify, None if stored is None else stored.notify)
         record = Team(team=team, **msgspec.structs.asdict(request))
-        if may_repeat and stored is not None and is_next_version(stored.version, expected_version):
+        if may_repeat and stored is not None and self._is_next_version(stored, expected_version):
             repeated = msgspec.structs.replace(record, version=stored.version, updated_ms=stored.updated_ms)
             if repeated == stored:
                 return (await self.get(team))[0]
@@ -85,6 +85,10 @@ class Teams(BaseService):
         if reply.code == "unknown_team":
             raise NotFound(f"Team {team} has no saved settings to delete.")
         expect_ok(reply)
+
+    def _is_next_version(self, stored: Team, expected_version: int | None) -> bool:
+        with self._reads.open_at(0) as (view, _):
+            return is_next_version(stored.version, expected_version, view.deleted_version("team", stored.team))
 
     async def _stored(self, team: str) -> Team | None:
         with await self._reads.open() as (view, _):

@@ -21,6 +21,7 @@ from statemachine.protocol.codec import decode_secret, encode
 from statemachine.protocol.commands import AddDataKey, DeleteSecret, PutSecret, ReencryptSecrets, SecretReply
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
+from statemachine.store.deleted_versions import deleted_version, keep_deleted_version
 from statemachine.store.keys import secret_key, team_prefix
 from statemachine.store.usage import add_to_count
 
@@ -35,6 +36,10 @@ def put_secret(ctx: ApplyContext, command: PutSecret) -> SecretReply:
     version = 0 if before is None else before.version
     if command.expected_version != version:
         return SecretReply(code="version_conflict", version=version)
+    if before is None:
+        version = deleted_version(ctx.transaction, ctx.tables, "secret", secret.team, secret.name)
+        if version and secret.version != version + 1:  # The ciphertext is bound to another version.
+            return SecretReply(code="version_conflict", version=0)
     limit_error = None if before is not None else _limit_error(ctx, secret.team)
     if limit_error is not None:
         return SecretReply(code="secrets_limit", detail=limit_error)
@@ -55,10 +60,7 @@ def add_data_key(ctx: ApplyContext, command: AddDataKey) -> SecretReply:
 
 
 def reencrypt_secrets(ctx: ApplyContext, command: ReencryptSecrets) -> SecretReply:
-    """Replace each ciphertext that is still the expected one.
-
-    Comparing versions would not do, because a secret that is deleted and created again has the same version.
-    """
+    """Replace each ciphertext that is still the expected one."""
     if not all(is_valid(item.secret) for item in command.items for _, is_valid in _CHECKS):
         return SecretReply(code="malformed", detail="a secret is out of range")
     for item in command.items:
@@ -82,6 +84,7 @@ def delete_secret(ctx: ApplyContext, command: DeleteSecret) -> SecretReply:
         return SecretReply(code="unknown_secret")
     if command.expected_version not in (None, before.version):
         return SecretReply(code="version_conflict", version=before.version)
+    keep_deleted_version(ctx, before.version, "secret", command.team, command.name)
     remove_secret(ctx.transaction, before)
     return SecretReply(version=before.version)
 

@@ -10,6 +10,7 @@ from statemachine.model.records import Team
 from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import DeleteTeam, PutTeam, TeamReply
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.deleted_versions import deleted_version, keep_deleted_version
 from statemachine.store.expired_ticks import end_team_retention
 
 
@@ -25,6 +26,7 @@ def put_team(ctx: ApplyContext, command: PutTeam) -> TeamReply:
         return TeamReply(code="version_conflict", version=version)
     if before is None and ctx.transaction.count(ctx.tables.teams) >= TEAMS_MAX:
         return TeamReply(code="teams_limit")
+    version = version or deleted_version(ctx.transaction, ctx.tables, "team", name)
     team = msgspec.structs.replace(command.team, version=version + 1, updated_ms=ctx.now_ms)
     end_team_retention(ctx, name, before, team.keep_days)
     ctx.transaction.put(name.encode(), encode(team), db=ctx.tables.teams)
@@ -40,6 +42,7 @@ def delete_team(ctx: ApplyContext, command: DeleteTeam) -> TeamReply:
     if command.expected_version not in (None, before.version):
         return TeamReply(code="version_conflict", version=before.version)
     end_team_retention(ctx, command.team, before, None)
+    keep_deleted_version(ctx, before.version, "team", command.team)
     ctx.transaction.delete(command.team.encode(), db=ctx.tables.teams)
     ctx.invalidate_team(command.team)
     return TeamReply(version=before.version)

@@ -18,6 +18,7 @@ from statemachine.model.records import Calendar, Job
 from statemachine.protocol.codec import decode_calendar, encode
 from statemachine.protocol.commands import CalendarReply, DeleteCalendar, PutCalendar
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.deleted_versions import deleted_version, keep_deleted_version
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import SEPARATOR
 from statemachine.store.tables import Tables
@@ -34,6 +35,7 @@ def put_calendar(ctx: ApplyContext, command: PutCalendar) -> CalendarReply:
         return CalendarReply(code="version_conflict", version=version)
     if before is None and ctx.transaction.count(ctx.tables.calendars) >= CALENDARS_MAX:
         return CalendarReply(code="calendars_limit")
+    version = version or deleted_version(ctx.transaction, ctx.tables, "calendar", name)
     calendar = msgspec.structs.replace(command.calendar, version=version + 1, updated_ms=ctx.now_ms)
     ctx.transaction.put(name.encode(), encode(calendar), db=ctx.tables.calendars)
     return CalendarReply(version=calendar.version)
@@ -49,6 +51,7 @@ def delete_calendar(ctx: ApplyContext, command: DeleteCalendar) -> CalendarReply
     job_id = _first_job_using(ctx, command.name)
     if job_id is not None:
         return CalendarReply(code="calendar_in_use", detail=job_id)
+    keep_deleted_version(ctx, before.version, "calendar", command.name)
     ctx.transaction.delete(command.name.encode(), db=ctx.tables.calendars)
     return CalendarReply(version=before.version)
 

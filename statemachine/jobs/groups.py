@@ -8,6 +8,7 @@ from statemachine.model.limits import GROUPS_MAX, TEAM_GROUPS_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.commands import DeleteGroup, GroupReply, PutGroup
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.deleted_versions import deleted_version, keep_deleted_version
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import group_key, team_prefix
 from statemachine.store.tables import Tables
@@ -29,6 +30,7 @@ def put_group(ctx: ApplyContext, command: PutGroup) -> GroupReply:
         if len(list(ctx.transaction.rows(team_prefix(command.team), db=ctx.tables.groups))) >= TEAM_GROUPS_MAX:
             return GroupReply(code="groups_limit", detail=f"a team can have at most {TEAM_GROUPS_MAX} groups")
         group = Group(team=command.team, name=command.name)
+        version = deleted_version(ctx.transaction, ctx.tables, "group", command.team, command.name)
     if group.paused and not command.spec.paused:
         group = replace(group, resumed_ms=ctx.now_ms)
     ctx.groups.put(replace(group, **asdict(command.spec), version=version + 1, updated_ms=ctx.now_ms))
@@ -46,6 +48,7 @@ def delete_group(ctx: ApplyContext, command: DeleteGroup) -> GroupReply:
     job_id = next((row[len(key) :].decode() for row, _ in ctx.transaction.rows(key, db=ctx.tables.group_jobs)), None)
     if job_id is not None or group.running or group.waiting:
         return GroupReply(code="group_in_use", detail=job_id)
+    keep_deleted_version(ctx, group.version, "group", command.team, command.name)
     ctx.groups.delete(key)
     return GroupReply(version=group.version)
 

@@ -117,6 +117,7 @@ from statemachine.store.apply_context import (
 )
 from statemachine.store.checksums import Transaction
 from statemachine.store.deleted_names import deleted_ids
+from statemachine.store.deleted_versions import VersionedKind, deleted_version
 from statemachine.store.destinations import decode_destination, waited_key
 from statemachine.store.groups import count_due, decode_group
 from statemachine.store.interruptions import read_cluster_pauses, read_outages
@@ -766,6 +767,10 @@ class ReadView(TableReader):
         start = b"" if after is None else after[:TOKEN_ID_LENGTH_MAX].encode() + SEPARATOR
         for _, value in self._transaction.rows(b"", start, db=self._tables.tokens):
             yield decode_token(value)
+
+    def deleted_version(self, kind: VersionedKind, *names: str) -> int:
+        """Return the version after which a new object of this name starts."""
+        return deleted_version(self._transaction, self._tables, kind, *names)
 
     def secret(self, team: str, name: str) -> Secret | None:
         """Return a team's secret, still encrypted."""

@@ -171,6 +171,7 @@ class Tables:
     token_counts: Any  # team \0 → number of its tokens
     secrets: Any  # team \0 name → Secret
     secret_keys: Any  # encryption key fingerprint \0 → number of secrets
+    deleted_versions: Any  # short digest of kind and name → highest version at a deletion (deleted_versions.py)
     audit: Any  # sequence number → AuditEntry
     audit_series: Any  # digests of owner, kind → AuditSeries (access/audit_retention.py)
     audit_overflow: Any  # key of audit_series, number → number of the caller's last entry within the allowance, or 0

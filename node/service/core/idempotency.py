@@ -23,12 +23,13 @@ def request_digest(operation: str, **arguments: Any) -> bytes:
     return blake2b(_encode([operation, given]), digest_size=16).digest()
 
 
-def is_next_version(stored_version: int, expected_version: int | None) -> bool:
+def is_next_version(stored_version: int, expected_version: int | None, deleted_version: int) -> bool:
     """Return whether a resource has had exactly one write since `expected_version`.
 
-    If it also has the content of a request that may be a repeat, that request has nothing left to do.
+    If it also has the content of a request that may be a repeat, that request has nothing left to do. A create
+    expects version 0, and continues from the name's `deleted_version`.
     """
-    return expected_version is not None and stored_version == expected_version + 1
+    return expected_version is not None and stored_version == (expected_version or deleted_version) + 1
 
 
 def _without_defaults(value: Any) -> Any:

@@ -45,7 +45,7 @@ async def test_ten_of_each_are_recorded(api, backend, caplog):
 
 async def test_a_token_is_recorded_nowhere_wherever_it_is_sent(api, backend, caplog):
     token, editor = await backend.create_token("viewer"), await backend.auth("editor", "red")
-    secret = token.rpartition("_")[2][:-1]
+    secret = token[-20:-1]
     await api.get("/v1/jobs", headers={"Authorization": f"Bearer {token[:-1]}"})
     await api.get("/v1/jobs", headers={"Authorization": token})
     await api.get(f"/v1/jobs/{token}?token={token}")

@@ -46,7 +46,7 @@ def test_delete_checks_the_version_and_removes_the_secret(driver: Driver) -> Non
     put(driver)
     assert delete(driver, expected=9).code == "version_conflict"
     assert (delete(driver, expected=1).code, delete(driver).code) == ("ok", "unknown_secret")
-    put(driver)
+    put(driver, version=2)
     assert delete(driver).code == "ok"
     with driver.read_view() as view:
         assert view.secret("red", "key") is None
@@ -139,13 +139,13 @@ def test_reencryption_replaces_only_the_expected_ciphertext(driver: Driver) -> N
         put(driver, name, key="old")
     for name in ("recreated", "deleted"):
         delete(driver, name)
-    put(driver, "recreated", sealed=b"another value", key="old")
+    put(driver, "recreated", sealed=b"another value", key="old", version=2)
     assert {reencrypt(driver, name, b"sealed") for name in ("kept", "recreated", "deleted")} == {"ok"}
     assert reencrypt(driver, "kept", b"renewed", key="\0") == "malformed"
     with driver.read_view() as view:
         assert [(item.sealed, item.version, item.updated_ms) for item in view.secrets()] == [
             (b"renewed", 1, NOW_MS),
-            (b"another value", 1, NOW_MS),
+            (b"another value", 2, NOW_MS),
         ]
         assert view.secrets_by_key() == {"new": 1, "old": 1}
 
