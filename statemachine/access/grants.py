@@ -5,6 +5,8 @@ from statemachine.model.targets import KubernetesTarget, TargetType
 from statemachine.protocol.codec import decode_team
 from statemachine.store.checksums import Transaction
 from statemachine.store.tables import TOKENS_REQUIRED_KEY, Tables
+from statemachine.store.version_history import read_version
+from statemachine.upgrade.version_7 import grant_advice
 
 DEFAULT_TARGET_TYPES: tuple[TargetType, ...] = ("http",)
 """The target types that every team may use in a cluster that requires tokens. `command` and `container` need an
@@ -50,7 +52,7 @@ def missing_grant(transaction: Transaction, tables: Tables, job: Job) -> str | N
     if granted is not None and target_type not in granted:
         return (
             f"team {job.team} may not use {target_type} targets; an admin can grant them with "
-            f"`horae team set {job.team} --target-types {','.join((*granted, target_type))}`"
+            f"`horae team set {job.team} --target-types {_addition(transaction, tables, granted, target_type)}`"
         )
     if not isinstance(job.target, KubernetesTarget):
         return None
@@ -61,5 +63,12 @@ def missing_grant(transaction: Transaction, tables: Tables, job: Job) -> str | N
         return None
     return (
         f"team {job.team} {_NAMESPACE_DENIED} {job.target.namespace}; an admin can grant it with "
-        f"`horae team set {job.team} --namespaces {','.join((*namespaces, job.target.namespace))}`"
+        f"`horae team set {job.team} --namespaces {_addition(transaction, tables, namespaces, job.target.namespace)}`"
     )
+
+
+def _addition(transaction: Transaction, tables: Tables, granted: tuple[str, ...], missing: str) -> str:
+    """Return the option value that adds to a grant. A whole list would undo what is granted before someone acts."""
+    if read_version(transaction, tables) < 8:
+        return grant_advice.names_to_grant(granted, missing)
+    return f"+{missing}"

@@ -1,5 +1,6 @@
 """The `horae team` commands."""
 
+from collections.abc import Sequence
 from typing import Any, cast
 
 import click
@@ -13,8 +14,11 @@ from horae.cli.support.output import Json, cell, fields, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 lazy from horae_sdk import AsyncClient
 lazy from horae_sdk.models import TeamRequest
+lazy from statemachine.access.grants import DEFAULT_TARGET_TYPES
+lazy from statemachine.model.records import ANONYMOUS
 
 SETTINGS = ("max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep_days", "target_types", "namespaces")
+GRANTS = ("target_types", "namespaces")
 
 
 def _days(text: str) -> float | None:
@@ -88,15 +92,15 @@ def create(server: str, output: str | None, team: str) -> None:
     "--target-types",
     type=_names,
     metavar="TYPES|default",
-    help="Comma-separated target types that the team may use, such as http,container. 'default' allows only "
-    "http if the cluster requires tokens, otherwise all types.",
+    help="Comma-separated target types that the team may use, such as http,container, or +container to add "
+    "one. 'default' allows only http if the cluster requires tokens, otherwise all types.",
 )
 @click.option(
     "--namespaces",
     type=_names,
     metavar="NAMES|default",
-    help="Comma-separated Kubernetes namespaces that the team may use, or '*' for all. 'default' allows none if the "
-    "cluster requires tokens, otherwise all.",
+    help="Comma-separated Kubernetes namespaces that the team may use, '*' for all, or +NAME to add one. 'default' "
+    "allows none if the cluster requires tokens, otherwise all; the namespace of that name is +default.",
 )
 @client_options
 def set_team(server: str, output: str | None, team: str, **options: Any) -> None:
@@ -108,7 +112,7 @@ def set_team(server: str, output: str | None, team: str, **options: Any) -> None
     Examples:
       horae team set billing --max-concurrent 20 --weight 3
       horae team set billing --max-concurrent none --keep-days 30
-      horae team set billing --target-types http,container
+      horae team set billing --target-types +kubernetes --namespaces +billing
       horae team set billing --notify '{"to": ["billing@example.com", "${secret:slack}"]}'
     """
     changes = given_options(options)
@@ -118,10 +122,22 @@ def set_team(server: str, output: str | None, team: str, **options: Any) -> None
 
     async def work(client: AsyncClient) -> Json:
         before: Json = await if_found(client.team(team)) or {"version": 0}
-        kept = {name: before[name] for name in SETTINGS if name in before}
-        return await client.put_team(team, cast("TeamRequest", kept | changes), version=before["version"])
+        settings = {name: before[name] for name in SETTINGS if name in before} | changes
+        for grant in GRANTS:
+            if (names := changes.get(grant)) and all(name.startswith("+") for name in names):
+                settings[grant] = await _extended(client, grant, before.get(grant), [name[1:] for name in names])
+        return await client.put_team(team, cast("TeamRequest", settings), version=before["version"])
 
     show(call(server, work), output, _team_fields)
+
+
+async def _extended(client: AsyncClient, grant: str, granted: Sequence[str] | None, added: list[str]) -> list[str] | None:
+    """Return a grant with more names. None is the default, which allows everything in a cluster without tokens."""
+    if granted is None:
+        if (await client.whoami())["caller_id"] == ANONYMOUS:
+            return None
+        granted = DEFAULT_TARGET_TYPES if grant == "target_types" else ()
+    return list(dict.fromkeys([*granted, *added]))
 
 
 @team.command("list")
@@ -174,7 +190,7 @@ def _team_table(page: Json) -> str:
 
 
 def _label_default_types(team: Json) -> Json:
-    return dict(team) | {name: "default" for name in ("target_types", "namespaces") if team.get(name) is None}
+    return dict(team) | {name: "default" for name in GRANTS if team.get(name) is None}
 
 
 def _team_fields(team: Json) -> str:

@@ -120,3 +120,12 @@ def test_each_job_of_a_batch_needs_its_own_namespace(driver: Driver) -> None:
     creates = tuple(put_job(name, team="t", target=target) for name, target in targets.items())
     replies = driver.apply(c.CreateJobs(now_ms=NOW_MS, creates=creates)).reply.replies
     assert [reply.code for reply in replies] == ["ok", "target_not_granted"]
+
+
+@pytest.mark.parametrize(("version", "advice"), [(7, "--namespaces shop,default`"), (8, "--namespaces +default`")])
+def test_the_advice_for_a_missing_namespace(tmp_path, version, advice):
+    driver = Driver(tmp_path, version)
+    driver.apply(c.PutTeam(now_ms=NOW_MS, team=Team(team="t", namespaces=("shop",))))
+    with driver.read_view() as view:
+        job = a_job(team="t", target=KubernetesTarget(namespace="default", job_template=b"{}"))
+        assert view.missing_grant(job).endswith(advice)

@@ -5,7 +5,9 @@ from typing import Any
 
 import pytest
 
+from httpapi.middleware.authorization import Access
 from tests.support.horae.cli import Horae, create
+from tests.support.httpapi.threaded import serve_in_thread
 
 
 def settings(horae: Horae, team: str) -> tuple[Any, ...]:
@@ -61,3 +63,25 @@ def test_team_is_shown_and_reset(horae: Horae) -> None:
     horae("team", "reset", "red", "--version", "9", exit_code=1)
     assert "reset team red" in horae("team", "reset", "red").stderr
     horae("team", "show", "red", exit_code=1)
+
+
+def grants(horae: Horae, *options: str, **env: str) -> tuple[Any, Any]:
+    saved = json.loads(horae("team", "set", "red", *options, env=env).stdout)
+    return saved["target_types"], saved["namespaces"]
+
+
+def test_a_plus_adds_to_a_grant(horae: Horae) -> None:
+    assert grants(horae, "--target-types", "+grpc", "--namespaces", "+shop") == (None, None), "all were allowed"
+    grants(horae, "--target-types", "command", "--namespaces", "shop")
+    added = grants(horae, "--target-types", "+kubernetes", "--namespaces", "+default,+shop")
+    assert added == (["command", "kubernetes"], ["shop", "default"])
+    assert "namespaces" in horae("team", "set", "red", "--namespaces", "blog,+shop", exit_code=1).stderr
+
+
+def test_a_plus_keeps_the_default_grant_of_a_cluster_with_tokens(horae: Horae) -> None:
+    with serve_in_thread(lambda backend: backend.app(access=Access(requires_tokens=True))) as server:
+        options = ("--server", server.address, "--target-types", "+kubernetes", "--namespaces", "+default")
+        assert grants(horae, *options, HORAE_TOKEN=server.backend.create_token("admin")) == (
+            ["http", "kubernetes"],
+            ["default"],
+        )
