@@ -140,7 +140,9 @@ def record_denial(request: web.Request, error: HoraeError) -> None:
     if isinstance(error, Unauthorized | Forbidden):
         route = request.match_info.route
         operation = "unknown path" if route.resource is None else f"{route.method} {route.resource.canonical}"
-        request.app[SCHEDULER].audit.denials.record(request.get(_AUTHENTICATED), client_address(request), operation, error)
+        request.app[SCHEDULER].audit.denials.record(
+            request.get(_AUTHENTICATED), client_address(request), operation, error
+        )
 
 
 @contextmanager

@@ -176,8 +176,8 @@ class AuditResponse(TypedDict):
     caller_name: str
     """The token's name at the time. It is not unique, so show `actor` instead."""
     actor: str
-    """The caller: `token:TEAM/NAME` (`*` for all teams, `?` if unknown), `sso:NAME`, `jwt:NAME`, `anonymous` or
-    `cluster-key`."""
+    """The caller: `token:TEAM/NAME` (`*` for all teams, `?` if unknown), `sso:NAME`, `jwt:NAME`, `anonymous`,
+    `cluster-key`, or `unauthenticated` for a denied request without valid credentials."""
     address: str
     """Address of the client, or of the node that forwarded the request."""
     action: str

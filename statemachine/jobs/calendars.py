@@ -18,8 +18,8 @@ from statemachine.model.records import Calendar, Job
 from statemachine.protocol.codec import decode_calendar, encode
 from statemachine.protocol.commands import CalendarReply, DeleteCalendar, PutCalendar
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.deleted_versions import deleted_version, keep_deleted_version
 from statemachine.store.checksums import Transaction
+from statemachine.store.deleted_versions import deleted_version, keep_deleted_version
 from statemachine.store.keys import SEPARATOR
 from statemachine.store.tables import Tables
 

@@ -8,8 +8,8 @@ from statemachine.model.limits import GROUPS_MAX, TEAM_GROUPS_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.commands import DeleteGroup, GroupReply, PutGroup
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.deleted_versions import deleted_version, keep_deleted_version
 from statemachine.store.checksums import Transaction
+from statemachine.store.deleted_versions import deleted_version, keep_deleted_version
 from statemachine.store.keys import group_key, team_prefix
 from statemachine.store.tables import Tables
 

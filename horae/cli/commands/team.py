@@ -131,7 +131,9 @@ def set_team(server: str, output: str | None, team: str, **options: Any) -> None
     show(call(server, work), output, _team_fields)
 
 
-async def _extended(client: AsyncClient, grant: str, granted: Sequence[str] | None, added: list[str]) -> list[str] | None:
+async def _extended(
+    client: AsyncClient, grant: str, granted: Sequence[str] | None, added: list[str]
+) -> list[str] | None:
     """Return a grant with more names. None is the default, which allows everything in a cluster without tokens."""
     if granted is None:
         if (await client.whoami())["caller_id"] == ANONYMOUS:

@@ -5,9 +5,9 @@ import json
 
 import pytest
 
+from executor.http.egress import parse_networks
 from httpapi.framework.proxy import ReverseProxy
 from httpapi.middleware.authorization import Access
-from executor.http.egress import parse_networks
 from node.service import denials
 from tests.support.httpapi.fixtures import serve
 
@@ -60,7 +60,9 @@ async def test_a_token_is_recorded_nowhere_wherever_it_is_sent(api, backend, cap
 async def test_denials_of_other_kinds_are_recorded(api, backend):
     editor = await backend.auth("editor", "red")
     await api.post("/v1/jobs", json={}, headers=editor | {"Origin": "https://other.example"})
-    await api.post("/v1/jobs:batch", data=json.dumps(BLUE_JOB), headers=editor | {"Content-Type": "application/x-ndjson"})
+    await api.post(
+        "/v1/jobs:batch", data=json.dumps(BLUE_JOB), headers=editor | {"Content-Type": "application/x-ndjson"}
+    )
     await api.post("/v1/changes", json={"changes": [{"operation": "put_team", "name": "red"}]}, headers=editor)
     await api.get("/v1/jobs/none", headers=editor)
     assert await records(api, backend, "about", "outcome") == [
