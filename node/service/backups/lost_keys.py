@@ -10,7 +10,7 @@ from node.interface.placeholders import path_of
 from raftlog.offline import open_stopped
 from statemachine.machine import Machine
 from statemachine.model.limits import DATA_KEY_TEAM
-from statemachine.model.records import Job
+from statemachine.model.records import Job, Team
 from statemachine.queries.read_view import ReadView
 
 
@@ -55,6 +55,7 @@ def forget_secrets(data_dir: Path, *, kept_keys: Collection[str] = ()) -> Lost:
 
 def _sealed_with(view: ReadView, data_keys: Collection[str]) -> Iterator[LostCredentials]:
     teams = filter(None, map(view.team, view.team_names()))
-    for record in chain(teams, view.jobs_after()):
+    records: Iterator[Team | Job] = chain(teams, view.jobs_after())
+    for record in records:
         if fields := [path_of(one.keys) for one in record.sealed if one.data_key in data_keys]:
             yield LostCredentials(team=record.team, job=record.name if type(record) is Job else None, fields=fields)
