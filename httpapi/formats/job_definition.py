@@ -17,6 +17,7 @@ from node.interface.placeholders import credentials_of, parts_of, with_placehold
 from statemachine.model.job_spec import DEFINITION_FIELDS, EDITABLE_FIELDS, Notify
 from statemachine.model.records import (
     Job,
+    Team,
 )
 
 Json = dict[str, Any]
@@ -95,16 +96,16 @@ def version_changes(before: Job, job: Job) -> list[Change]:
         if len(found) > FIELD_CHANGES_MAX or any(len(change.path) > PATH_LENGTH_MAX for change in found):
             found = [Change(path=name, old=old[name], new=new[name])]
         changes += found
-    return changes + list(_hidden_changes(before, job))
+    return changes + list(credential_changes(before, job))
 
 
-def _hidden_changes(before: Job, job: Job) -> Iterator[Change]:
+def credential_changes[Record: (Job, Team)](before: Record, after: Record) -> Iterator[Change]:
     """Yield the credentials that have another value behind the same placeholder."""
-    if bool(before.sealed) != bool(job.sealed):
+    if bool(before.sealed) != bool(after.sealed):
         return  # Just after an upgrade, only one of them may be sealed yet.
     earlier = {one.keys: one for one in credentials_of(parts_of(before))}
-    resealed = {one.keys for one in job.sealed if one not in before.sealed}
-    for one in credentials_of(parts_of(job)):
+    resealed = {one.keys for one in after.sealed if one not in before.sealed}
+    for one in credentials_of(parts_of(after)):
         old = earlier.get(one.keys)
         if old is not None and old.shown == one.shown and (old.value != one.value or one.keys in resealed):
             yield Change(path=one.path, old=old.shown, new=NEW_SECRET)

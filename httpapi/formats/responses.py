@@ -124,6 +124,9 @@ class ChangeResultResponse(ResponseBody, frozen=True, kw_only=True):
     dropped_runs: Annotated[int | UnsetType, _DROPPED] = UNSET
     already_started: Annotated[bool | UnsetType, _STARTED] = UNSET
     warnings: Annotated[list[str] | UnsetType, doc("Warnings about the calendars of a saved job.")] = UNSET
+    changed_credentials: Annotated[
+        list[str] | UnsetType, doc("In a dry run: the fields that would get another value behind the same placeholder.")
+    ] = UNSET
 
 
 class ChangesValidatedResponse(ResponseBody, frozen=True, kw_only=True):

@@ -10,6 +10,7 @@ from aiohttp import web
 
 from httpapi.formats import examples, render
 from httpapi.formats.decode import build
+from httpapi.formats.job_definition import credential_changes
 from httpapi.formats.operations import Response
 from httpapi.formats.problem import problem
 from httpapi.formats.responses import ChangesValidatedResponse
@@ -30,7 +31,7 @@ from node.service.scheduler import Scheduler
 from node.service.state_changes import Delete, Pause, Resume, StateChange
 from statemachine.model.fields import doc
 from statemachine.model.limits import CHANGES_MAX
-from statemachine.model.records import Job
+from statemachine.model.records import Job, Team
 from statemachine.protocol.commands import CREATED_JOBS_MAX
 
 route = Routes(tag="changes")
@@ -123,11 +124,13 @@ async def validate(api: Scheduler, body: ChangesBody) -> web.Response:
     async with api.dry_runs.open() as dry_run:
         for group in _groups(body.changes):
             # A dry run has only the services that these changes use, so none can really write.
+            before = await _replaced(dry_run, group)
             outcomes = await _make(cast("Scheduler", dry_run), group)
             for outcome in outcomes:
                 if isinstance(outcome, Unavailable):
                     raise outcome
-            results += map(_tried_result, outcomes)
+            tried = list(zip(outcomes, before, await _replaced(dry_run, group), strict=True))
+            results += cast("list[Json]", await _each(lambda one: _tried_result(*one), tried))
     return json_response({"results": results})
 
 
@@ -301,5 +304,22 @@ def _result(outcome: Outcome) -> Json:
     return outcome
 
 
-def _tried_result(outcome: Outcome) -> Json:
-    return {name: value for name, value in _result(outcome).items() if name not in ("job_id", "version", "effective")}
+async def _replaced(dry_run: DryRun, group: Sequence[ChangeRequest]) -> Sequence[object]:
+    """Return the job or team that each change replaces, as it is now. Any other value means that there is none."""
+    if group[0].operation in ("update_job", "patch_job"):
+        names = await _each(lambda change: job_names(change.team, [change.name])[0], group)
+        return await _write(dry_run.jobs.live_jobs, names)
+    return [dry_run.team(change.name) if change.operation == "put_team" else None for change in group]
+
+
+def _changed_credentials(before: Any, after: Any) -> Json:
+    """A change that the caller may not make has changed nothing, so only an editor learns whether a value is right."""
+    if not isinstance(before, Job | Team) or type(after) is not type(before) or after.version == before.version:
+        return {}
+    paths = [change.path for change in credential_changes(before, after)]
+    return {"changed_credentials": paths} if paths else {}
+
+
+def _tried_result(outcome: Outcome, before: object, after: object) -> Json:
+    result = _result(outcome) | _changed_credentials(before, after)
+    return {name: value for name, value in result.items() if name not in ("job_id", "version", "effective")}

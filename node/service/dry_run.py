@@ -9,8 +9,10 @@ from contextlib import asynccontextmanager, contextmanager
 
 from msgspec.structs import replace
 
-from node.interface.jobs import JobValidated, Preview
+from node.interface.access import CALLER
+from node.interface.jobs import JobValidated, NewJob, Preview
 from node.interface.paging import Consistency, Read
+from node.interface.placeholders import credentials_of, parts_of
 from node.service.calendars import Calendars
 from node.service.core.base import Dependencies
 from node.service.core.proposer import Proposer
@@ -22,8 +24,8 @@ from node.service.search.history import RunHistory
 from node.service.teams import Teams
 from raftlog.base.interface import Lane
 from statemachine.machine import apply_to_overlay
-from statemachine.model.job_spec import JobRequest
-from statemachine.model.records import Calendar, CompletedJob, Job
+from statemachine.model.job_spec import JobRequest, JobSpec
+from statemachine.model.records import Calendar, CompletedJob, Job, Team
 from statemachine.protocol.commands import PutJob
 from statemachine.queries.read_view import ReadView
 from statemachine.store.checksums import Transaction
@@ -55,6 +57,10 @@ class DryRun:
         self.teams = Teams(own)
         self.calendars = _Calendars(own)
         self.groups = Groups(own)
+
+    def team(self, name: str) -> Team | None:
+        """Return a team's settings after the changes so far."""
+        return self._view.team(name)
 
     async def validate_job(self, request: JobRequest, *, job_id: str | None = None) -> JobValidated:
         """Raise the error that creating a job, or replacing the job `job_id`, would raise. Keep no change."""
@@ -88,6 +94,15 @@ def _is_complete(job: Job, completed: CompletedJob) -> bool:
     if job.run_at_ms is not None:
         return job.run_at_ms == completed.run_at_ms
     return job.first_due_ms is None or (job.max_runs is not None and completed.runs_used >= job.max_runs)
+
+
+def _may_be_guess(job: JobSpec) -> bool:
+    """Return whether a job has a credential that the caller may not replace, and so must not compare either."""
+    if (caller := CALLER.get()) is None:
+        return False
+    editor = caller.limited_to("editor")
+    may_edit = editor.may("editor") and (editor.team in (None, job.team) or job.team in editor.teams)
+    return not may_edit and bool(credentials_of(parts_of(job)))
 
 
 class _Calendars(Calendars):
@@ -132,6 +147,15 @@ class _Jobs(Jobs):
     def as_finished(self, request: JobRequest) -> Job:
         """Return the job of a request whose times may have passed. Raise Invalid."""
         return self._admit(replace(request, finished=True), self._deps.new_id(), self._clock.wall_ms())
+
+    def prepare(self, request: JobRequest, *, idempotency_key: str | None = None) -> NewJob:
+        """Ignore the key of a possible guess, because it tells whether the body is that of the first request."""
+        if request.idempotency_key is not None and _may_be_guess(request):
+            request = replace(request, idempotency_key=None)
+        return super().prepare(request, idempotency_key=idempotency_key)
+
+    def _is_unchanged(self, job: Job, stored: Job) -> bool:
+        return super()._is_unchanged(job, stored) and not _may_be_guess(job)
 
     async def _in_group(self, create: PutJob) -> None:
         """Leave the create to the request's own task, which is charged for the time and owns the read view."""

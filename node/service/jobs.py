@@ -529,7 +529,7 @@ class Jobs(BaseService):
             return self._plan_create(view, put, digest, now_ms)
         opened = self._sealer.opened(stored)
         job = self._admit_put(put, stored.job_id, now_ms, opened)
-        if is_same_definition(job, opened):
+        if self._is_unchanged(job, opened):
             return _unchanged(view, stored)
         if is_by_name and self._has_run_before(view, job, stored):
             return replace(_unchanged(view, stored), is_abandoned=is_waiting(view, stored))
@@ -542,6 +542,9 @@ class Jobs(BaseService):
             body_digest=digest,
             unless_started=_is_task_move(put, stored),
         )
+
+    def _is_unchanged(self, job: Job, stored: Job) -> bool:
+        return is_same_definition(job, stored)
 
     def _plan_create(self, view: ReadView, put: JobPut, digest: bytes, now_ms: int) -> PutJob | JobCreated:
         request, job_id = put.request, self._deps.new_id()

@@ -16,7 +16,7 @@ from horae.cli.apply.resource_writes import apply_resources
 from horae.cli.apply.results import Results
 from horae.cli.apply.teams import check_teams
 from horae.cli.apply.writes import TRIES_MAX, VERSION_CONFLICT, DryRun, with_finished_hint, write_chains
-from horae.cli.support.changes import StepResult, rejection_of
+from horae.cli.support.changes import StepResult, changed_credentials, rejection_of
 from horae.cli.support.effects import effects_of
 from horae.cli.support.manifests import STANDARD_INPUT, Document, ManifestError
 from horae.cli.support.output import PROGRESS_MIN_ITEMS, progress
@@ -174,15 +174,16 @@ class Applier:
         before: Mapping[str, object] = plan.chain.current or {}
         version = response.get("version", before.get("version"))
         # Only the server can see that a credential has changed.
+        credentials = changed_credentials(response)
         has_changed = plan.result == "unchanged" and not plan.only_remembers and version != before["version"]
-        result = "updated" if has_changed else plan.result
+        result = "updated" if has_changed or credentials else plan.result
         former = self._planner.predecessor(self._manifests[number])
         self.results.record(
             number,
             result,
             job_id=response.get("job_id", before.get("job_id")),
             version=version,
-            changes=plan.changes,
+            changes=[*plan.changes, *credentials],
             kept=plan.kept,
             effective=response.get("effective", True),
             effects=effects_of(response) if result == "updated" else {},

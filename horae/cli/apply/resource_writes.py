@@ -3,11 +3,12 @@
 from collections.abc import Sequence
 from http import HTTPStatus
 
+from horae.cli.apply.diff import has_secret
 from horae.cli.apply.documents import TEAM, kind_of
 from horae.cli.apply.resources import Resource, read_resource
 from horae.cli.apply.results import Result, Results
 from horae.cli.apply.writes import TRIES_MAX, VERSION_CONFLICT, DryRun
-from horae.cli.support.changes import raise_problem, try_steps
+from horae.cli.support.changes import changed_credentials, raise_problem, try_steps
 from horae_sdk import AsyncClient, Refused
 from node.interface.errors import Invalid
 
@@ -38,6 +39,8 @@ async def _apply(client: AsyncClient, resource: Resource, number: int, results: 
         if current is None and await resource.is_foreign_team(client):
             return results.record(number, "skipped")
         changes = resource.diff(current)
+        if current is not None and has_secret(resource.definition):
+            changes += changed_credentials(*await try_steps(client, [resource.step]))
         version = 0 if current is None else current["version"]
         result: Result = "created" if current is None else "updated" if changes else "unchanged"
         is_needed = current is None or changes or resource.may_differ_unseen(current)

@@ -17,6 +17,7 @@ from horae.cli.apply.resources import Resource
 from horae.cli.support.changes import (
     Step,
     StepResult,
+    changed_credentials,
     if_unchanged,
     in_requests,
     raise_problem,
@@ -57,7 +58,8 @@ class Chain(msgspec.Struct, frozen=True):
             results = results[:-1]
         if len(results) == 1:
             return results[0]
-        combined: Any = {**results[-1], **effects_of(*results)} if results else {}
+        credentials = {"changed_credentials": [change.path for change in changed_credentials(*results)]}
+        combined: Any = {**results[-1], **effects_of(*results), **credentials} if results else {}
         return next((result for result in results if "problem" in result), combined)
 
 

@@ -10,6 +10,8 @@ from horae.cli.support.output import Json
 from statemachine.model.limits import CHANGES_MAX
 lazy from horae_sdk import AsyncClient, NoQuorum, Refused, models
 lazy from horae_sdk.errors import from_problem
+lazy from httpapi.formats.job_definition import NEW_SECRET, Change
+lazy from node.interface.placeholders import PLACEHOLDER
 
 type Step = models.ChangeRequest
 type StepResult = models.ChangeResultResponse
@@ -94,6 +96,12 @@ async def _results(request: Awaitable[models.ChangesValidatedResponse], count: i
         if rejected.status not in _ABOUT_THE_STEPS:
             raise
         return [cast("StepResult", {"problem": rejected.problem})] * count
+
+
+def changed_credentials(*results: Json) -> list[Change]:
+    """Return the changes that a dry run has found behind placeholders, where only the server can compare."""
+    paths = (path for result in results for path in result.get("changed_credentials", ()))
+    return [Change(path=path, old=PLACEHOLDER, new=NEW_SECRET) for path in paths]
 
 
 def rejection_of(result: StepResult) -> Refused | None:

@@ -11,10 +11,11 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from bench.harness.api import Api
-from horae_sdk import AsyncClient
+from horae_sdk import AsyncClient, verify_signature
 from node.launcher.cluster import LocalCluster
 from tests.support.cluster.conditions import RARE_SCHEDULE, final_runs_of, http_target, until
-from tests.support.cluster.secret_search import VALUE, contents, find_leaks
+from tests.support.cluster.rotation import rotate_keys
+from tests.support.cluster.secret_search import CORE, VALUE, contents, find_leaks
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -105,6 +106,40 @@ async def test_secret_reaches_its_targets_and_does_not_leak(tmp_path: Path, targ
     assert find_leaks(root, texts) == []
     assert all(any(echo in text for text in texts) for echo in ("echo /good/***?k=***", "KEY=***\n"))
     assert any(b"Bearer ${secret:key}" in data for _, data in contents(root, texts)), "the search is ineffective"
+
+
+async def test_literal_credentials_are_in_no_file_and_survive_a_rotation(tmp_path: Path, target: Target) -> None:
+    root, key = tmp_path / "cluster", f"signs with {CORE}"
+    http = http_target(target.url, headers={"Authorization": f"Bearer {CORE}"}, signing_secret=key)
+    command = {"type": "command", "argv": ["/bin/sh", "-c", "env; exit 7"], "env": {"PGPASSWORD": CORE}}
+    notify = {"url": f"{target.url}bad/{CORE}/n", "on": ["dead"], "signing_secret": key}
+    async with LocalCluster(root, size=1, flags=FLAGS) as cluster, Api(cluster.urls) as api:
+        [url] = cluster.urls.values()
+        async with AsyncClient(url, retry_s=0) as client:
+            job_ids = []
+            for name, spec in (("http", http), ("command", command)):
+                job = {"name": name, "schedule": RARE_SCHEDULE, "target": spec, "notify": notify, "max_retries": 0}
+                job_ids.append((await client.create_job(job))["job_id"])
+                await client.patch_job(job_ids[-1], {"priority": 1})
+            await client.put_team("red", {"notify": notify})
+            await rotate_keys(cluster, "--only", "encryption-key")
+            runs = []
+            for job_id in job_ids:
+                await client.run_job(job_id)
+                runs += await final_runs_of(api, job_id)
+            await client.put_secret("key", "another value", team="red")
+
+        async def was_notified() -> bool:
+            return f"/bad/{CORE}/n" in [path for path, *_ in target.requests]
+
+        await until("a notification is sent", was_notified, 30)
+        texts = [text async for text in other_responses(url, runs)]
+        await cluster.stop("n1")
+    _, _, headers, body = target.requests[0]
+    verify_signature(key, headers, body.encode())
+    assert headers["Authorization"] == f"Bearer {CORE}"
+    assert any("PGPASSWORD=***\n" in text for text in texts)
+    assert find_leaks(root, texts) == []
 
 
 async def other_responses(url: str, runs: list[Any]) -> AsyncIterator[str]:

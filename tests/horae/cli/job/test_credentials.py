@@ -42,6 +42,21 @@ def test_export_has_placeholders_that_keep_the_stored_values(horae: Horae, serve
     assert "bob:changed@" in parts_of(server.backend.jobs()[0])["target"]["url"]
 
 
+TEAM = {"kind": "Team", "name": "red", "notify": {"to": ["ntfy://bob:hunter2@127.0.0.1:9000/chat"]}}
+
+
+@pytest.mark.parametrize(("manifest", "path"), [(JOB, "target.url"), (TEAM, "notify.to[0]")], ids=["job", "team"])
+def test_apply_notices_a_changed_credential(horae: Horae, manifest: dict, path: str) -> None:
+    same, changed = json.dumps(manifest), json.dumps(manifest).replace("hunter2", "hunter3")
+    diff = ("job", "apply", "-f", "-", "--diff", "--exit-code", "-o", "table")
+    horae("job", "apply", "-f", "-", input=same)
+    horae(*diff, input=same)
+    drift = horae(*diff, input=changed, exit_code=4).output
+    assert f"~ {path}" in drift and "hunter" not in drift
+    assert "updated" in horae("job", "apply", "-f", "-", "-o", "table", input=changed).stdout.splitlines()[0]
+    horae(*diff, input=changed)
+
+
 def test_manifest_says_where_its_placeholders_and_hidden_values_are() -> None:
     literal = read_desired(JOB, team=None, now_ms=0)
     assert (literal.masked, literal.has_secret) == ((), True)

@@ -1,12 +1,17 @@
 """Literal credentials are shown as placeholders, which can be written back only to where the credentials were."""
 
+from collections.abc import AsyncIterator
+from functools import partial
 from typing import Any
 
 import pytest
 from aiohttp.test_utils import TestClient
 
+from httpapi.middleware.authorization import Access
 from node.interface.placeholders import parts_of
+from node.policy.resources import TeamRequest
 from tests.support.httpapi.backend import JOB, Backend
+from tests.support.httpapi.fixtures import serve
 from tests.support.httpapi.problems import problem_of
 
 Json = dict[str, Any]
@@ -17,6 +22,12 @@ BEARER = {"type": "http", "url": "https://a.example/run", "headers": {"Authoriza
 GRPC = {"type": "grpc", "address": "a.example:443", "rpc": "a.B/C", "metadata": {"token-bin": "hunter2A"}}
 COMMAND = {"type": "command", "argv": ["dump", "--token", "hunter2"], "env": {"PGHOST": "a", "PGPASSWORD": "hunter2"}}
 PATH = "/v1/jobs/beat"
+
+
+@pytest.fixture
+async def secured(backend: Backend) -> AsyncIterator[TestClient]:
+    async with serve(backend, access=Access(requires_tokens=True)) as client:
+        yield client
 
 
 async def fetched(api: TestClient, backend: Backend, target: Json) -> Json:
@@ -104,6 +115,26 @@ async def test_entries_of_a_list_keep_their_own_credentials_when_they_move(api: 
 async def test_saving_gives_no_warning_and_asterisks_are_ordinary_text(api: TestClient) -> None:
     created = await api.post("/v1/jobs", json=JOB | {"target": BEARER | {"body": "******** report ********"}})
     assert created.status == 201 and "warnings" not in await created.json()
+
+
+@pytest.mark.parametrize(("role", "can_tell"), [("viewer", False), ("operator", False), ("editor", True)])
+async def test_only_an_editor_learns_from_a_dry_run_whether_a_guess_is_right(
+    secured: TestClient, backend: Backend, role: str, can_tell: bool
+) -> None:
+    job_id = await backend.create_job(target=BEARER, idempotency_key="k")
+    headers, answers = await backend.auth(role), []
+    for guess in ("Bearer hunter2", "Bearer hunter3"):
+        body = JOB | {"target": BEARER | {"headers": {"Authorization": guess}}}
+        post = partial(secured.post, headers=headers)
+        await backend.service.teams.put("default", TeamRequest())
+        change = {"operation": "update_job", "name": JOB["name"], "body": body}
+        [tried] = (await (await post("/v1/changes:validate", json={"changes": [change]})).json())["results"]
+        repeated = await post("/v1/jobs:validate", json=body | {"idempotency_key": "k"})
+        await backend.service.teams.put("default", TeamRequest(target_types=("noop",)))  # Only a change is refused.
+        replaced = await post("/v1/jobs:validate", params={"job_id": job_id}, json=body)
+        answers.append([tried.get("changed_credentials"), repeated.status, replaced.status])
+    assert answers[1] == [["target.headers.Authorization"] if can_tell else None, 409, 403]
+    assert answers[0] == ([None, 200, 200] if can_tell else answers[1])
 
 
 async def test_team_webhook_is_masked_and_kept(api: TestClient, backend: Backend) -> None:
