@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from executor.base.credentials import Keys, Text, credential_spans, texts_of, with_texts, without_credentials
+from executor.base.masking import MASK
 from executor.base.secret_refs import has_reference, is_reference
 from executor.base.text import url_head
 from executor.http.signing import SECRET_MASK
@@ -29,6 +30,7 @@ NEW_HOST = (
 )
 _ENCODED_PLACEHOLDER = PLACEHOLDER.encode()
 _MASKED_PATH = re.compile(r"/\*{8}[0-9a-f]{8}")
+_QUOTED_PATH = re.compile(r"(://[^\s/]++)/\S+?(?=:? |\Z)")
 _ORIGIN = re.compile(r"(?<![a-z0-9+.-])([a-z0-9+.-]++://)(?:[^\s/?#@]*+@)*+([^\s/?#\"']++)")
 _HOST_NAME = re.compile(r"(?:host|hostname|addr|server|\A-h)\Z", re.IGNORECASE)
 _PAYLOADS = ("headers", "body", "request", "metadata")
@@ -106,6 +108,11 @@ def masked_webhook(url: str) -> str:
     if rest in ("", "/") or has_reference(rest) or _MASKED_PATH.fullmatch(rest):
         return without_credentials(url, PLACEHOLDER)
     return f"{without_credentials(head, PLACEHOLDER)}/{PLACEHOLDER}{fingerprint(url)}"
+
+
+def masked_error(error: str, url: str) -> str:
+    """Return the error of a delivery to `notify.url` for display. A redirect's address can repeat the URL's token."""
+    return error if masked_webhook(url) == url else _QUOTED_PATH.sub(rf"\1/{MASK}", error)
 
 
 def with_placeholders(definition: Json) -> dict[str, Any]:

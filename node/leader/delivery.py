@@ -18,6 +18,7 @@ from node.alerts.sender import AlertSender
 from node.base.clock import rfc3339
 from node.base.context import NodeContext, NodePart
 from node.base.encryption import SecretCipher
+from node.interface.placeholders import masked_error
 from node.interface.responses import MissedTicksResponse
 from node.leader.excerpts import includes_output, without_excerpts
 from node.leader.log_tails import LogTails
@@ -318,7 +319,7 @@ class Delivery(NodePart):
         except (SecretMissing, ValueError) as invalid:
             return str(invalid)
         error = await self._sender.send(resolved.target["url"], body, headers)
-        return None if error is None else await resolved.mask(error)
+        return None if error is None else masked_error(await resolved.mask(error), url)
 
     def _resolve(self, team: str, destination: str) -> tuple[str, Service]:
         """Return the address or URL, and its service. Raise SecretMissing or ValueError."""

@@ -15,7 +15,7 @@ from node.alerts.destinations import masked
 from node.base.context import NodeContext, NodePart
 from node.base.encryption import DataKey, DecryptionError, MissingKey, SecretCipher
 from node.base.proposals import commit
-from node.interface.placeholders import PLACEHOLDER, masked_webhook
+from node.interface.placeholders import PLACEHOLDER, masked_error, masked_webhook
 from node.policy.sealing import SEALING_VERSION, DataKeys, data_key_name, new_data_key, plain_credentials, sealed_record
 from node.session.key_check import uses_removed_key
 from raftlog.base.config import COMMAND_BYTES_MAX
@@ -123,6 +123,8 @@ def _sealed_value(view: ReadView, row: StoredRow, key: Callable[[], DataKey]) ->
         return row.value if failures == record else encode(failures)
     if not (credentials := plain_credentials(record)):
         return row.value
+    if row.table == "outbox" and record.error:
+        record = replace(record, error=masked_error(record.error, record.url))
     value = encode(sealed_record(record, credentials, key()))
     if len(value) <= ROW_BYTES_MAX:
         return value
@@ -140,8 +142,9 @@ def _masked_failures(failures: Sequence[NotificationFailure], notify: Notify) ->
     """Name each destination as the sealed settings do. Of two failures that then have one name, the newer stays."""
     by_name: dict[str, NotificationFailure] = {}
     for failure in failures:
-        name = failure.destination
+        name, error = failure.destination, failure.error
         if PLACEHOLDER not in name and name not in notify.destinations:
+            error = masked_error(error, name)
             name = notify.url if masked_webhook(name) == notify.url else masked(name)
-        by_name.setdefault(name, replace(failure, destination=name))
+        by_name.setdefault(name, replace(failure, destination=name, error=error))
     return list(by_name.values())

@@ -426,6 +426,8 @@ class ChangeResultResponse(TypedDict):
     still may. The job also runs at the new time. Omitted if false."""
     warnings: NotRequired[list[str]]
     """Warnings about the calendars of a saved job."""
+    changed_credentials: NotRequired[list[str]]
+    """In a dry run: the fields that would get another value behind the same placeholder."""
 
 
 class ChangesValidatedResponse(TypedDict):

@@ -40,7 +40,7 @@ SIGNING_KEY = "hunter2 signs the requests"
 
 
 class Receiver:
-    """A server that echoes the header `Authorization`, and fails under /fail."""
+    """A server that echoes the header `Authorization`, and fails under /fail with a redirect to the same path."""
 
     def __init__(self) -> None:
         self.seen: list[tuple[web.Request, bytes]] = []
@@ -48,7 +48,8 @@ class Receiver:
 
     async def handle(self, request: web.Request) -> web.Response:
         self.seen.append((request, await request.read()))
-        return web.Response(status=500 if request.path == "/fail" else 200, text=request.headers.get("Authorization"))
+        status = 302 if request.path.startswith("/fail") else 200
+        return web.Response(status=status, headers={"Location": "?again"}, text=request.headers.get("Authorization"))
 
     def job(self, token: str = "hunter2", path: str = "run", **fields: Any) -> JobRequest:
         target = HttpTarget(url=self.url + path, headers={"Authorization": token}, signing_secret=SIGNING_KEY)
@@ -226,7 +227,8 @@ async def test_stored_credentials_are_sealed_after_the_upgrade(
     node: LiveNode, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.leader.sealing.SEALED_ROWS_MAX", 2)
-    jobs, notify = node.service.jobs, Notify(url=f"{receiver.url}fail?hunter3", signing_secret=SIGNING_KEY)
+    monkeypatch.setattr("node.leader.delivery.masked_error", lambda error, _: error)  # as in 0.7.0
+    jobs, notify = node.service.jobs, Notify(url=f"{receiver.url}fail/hunter3", signing_secret=SIGNING_KEY)
     await node.service.teams.put("default", TeamRequest(notify=notify))
     await jobs.delete((await jobs.create(receiver.job(name="deleted"))).job_id)
     job_id = (await jobs.create(receiver.job(path="fail"))).job_id
@@ -237,12 +239,14 @@ async def test_stored_credentials_are_sealed_after_the_upgrade(
     assert await seal_stored(node) > 5
     assert plain_tables(node) == set()
     after = (await jobs.get(job_id))[0]
-    assert (jobs.with_credentials(after.job), after.notification_failures) == (before.job, before.notification_failures)
+    assert jobs.with_credentials(after.job) == before.job
+    [failure] = after.notification_failures
+    assert failure.destination == before.notification_failures[0].destination and "/***: not followed" in failure.error
     assert changed_fields(*(await jobs.version_pair(job_id, 1, 2))[:2]) == ["priority"]
     with node.read_view() as view:
         [pending] = view.notifications_until(2**47 - 1)
     await node.service.notifications._delivery.send(pending)
-    assert receiver.seen[-1][0].path_qs == "/fail?hunter3"
+    assert receiver.seen[-1][0].path == "/fail/hunter3"
 
 
 @pytest.mark.usefixtures("version_7")
