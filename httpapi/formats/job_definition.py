@@ -99,7 +99,7 @@ def version_changes(before: Job, job: Job) -> list[Change]:
     return changes + list(credential_changes(before, job))
 
 
-def credential_changes[Record: (Job, Team)](before: Record, after: Record) -> Iterator[Change]:
+def credential_changes(before: Job | Team, after: Job | Team) -> Iterator[Change]:
     """Yield the credentials that have another value behind the same placeholder."""
     if bool(before.sealed) != bool(after.sealed):
         return  # Just after an upgrade, only one of them may be sealed yet.

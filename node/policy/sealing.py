@@ -23,6 +23,8 @@ from statemachine.model.records import Job, Notification, Sealed, Secret, Team
 from statemachine.protocol.commands import AddDataKey
 from statemachine.queries.read_view import ReadView
 
+DIGEST_BYTES = 16
+"""The size of a request digest that is not sealed."""
 SEALING_VERSION = 8
 """The cluster version from which credentials are sealed."""
 
@@ -65,10 +67,20 @@ class DataKeys:
         texts = self._texts(record.team, record.sealed)
         return _with_texts(record, texts, [one for one in record.sealed if one.keys not in texts])
 
-    def ciphertexts(self, record: Job | Team) -> Ciphertexts:
+    def ciphertexts(self, record: Job | Team | None) -> Ciphertexts:
         """Return the sealed texts of a record that this node can decrypt."""
+        if record is None:
+            return {}
         texts = self._texts(record.team, record.sealed)
         return {(one.keys, texts[one.keys]): one for one in record.sealed if one.keys in texts}
+
+    def opened_digest(self, team: str, digest: bytes) -> bytes:
+        """Return the request digest that `sealed_digest` has encrypted. Any other is returned as it is."""
+        if len(digest) > DIGEST_BYTES:
+            name, _, ciphertext = digest.partition(b":")
+            with suppress(MissingKey, DecryptionError):
+                return bytes.fromhex(self.get(name.decode()).decrypt(team, ciphertext))
+        return digest
 
     def _texts(self, team: str, sealed: Sequence[Sealed]) -> dict[Keys, str]:
         texts = {}
@@ -109,6 +121,11 @@ def sealed_record[Record: Job | Team | Notification](
         for one in sorted(credentials, key=lambda one: str(one.keys))  # The order of a map's entries is no change.
     ]
     return _with_texts(record, {one.keys: one.shown for one in credentials}, sealed)
+
+
+def sealed_digest(team: str, digest: bytes, key: DataKey) -> bytes:
+    """Encrypt the digest of a request that has credentials, or a weak password could be guessed from it."""
+    return key.name.encode() + b":" + key.encrypt(team, digest.hex())
 
 
 def _with_texts[Record: Job | Team | Notification](

@@ -418,7 +418,7 @@ class Jobs(BaseService):
         if key is None or (entry := view.idempotency_entry(team, key)) is None:
             return None
         cutoff_ms = age_cutoff_ms(view.clock_gaps(), self._clock.wall_ms(), IDEMPOTENCY_KEPT_MS)
-        return entry if entry.created_ms > cutoff_ms else None
+        return self._sealer.opened_entry(view, team, entry) if entry.created_ms > cutoff_ms else None
 
     async def run_now(
         self,

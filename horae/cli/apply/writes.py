@@ -58,8 +58,9 @@ class Chain(msgspec.Struct, frozen=True):
             results = results[:-1]
         if len(results) == 1:
             return results[0]
-        credentials = {"changed_credentials": [change.path for change in changed_credentials(*results)]}
-        combined: Any = {**results[-1], **effects_of(*results), **credentials} if results else {}
+        combined: Any = {**results[-1], **effects_of(*results)} if results else {}
+        if credentials := changed_credentials(*results):
+            combined["changed_credentials"] = [change.path for change in credentials]
         return next((result for result in results if "problem" in result), combined)
 
 
@@ -138,6 +139,8 @@ async def write(client: AsyncClient, chain: Chain, dry_run: DryRun | None) -> Js
     raise_problem(result)
     job = chain.current if dry_run else await client.job(result["job_id"])
     outcome = {"effective": result.get("effective", True), "warnings": result.get("warnings", [])}
+    if "changed_credentials" in result:
+        outcome["changed_credentials"] = result["changed_credentials"]
     return {**(job or {}), **outcome, **effects_of(result)}
 
 

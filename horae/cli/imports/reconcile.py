@@ -22,7 +22,7 @@ from horae.cli.imports.entry import Imported, Outcome, Scope
 from horae.cli.imports.merge import digest, digests_of, merge, stored_digests
 from horae.cli.imports.options import ImportOptions
 from horae.cli.support.api import for_each
-from horae.cli.support.changes import raise_problem, step, try_steps
+from horae.cli.support.changes import changed_credentials, raise_problem, step, try_steps
 from horae.cli.support.effects import effects_of
 from horae.cli.support.output import Json
 from horae_sdk import AsyncClient, NoQuorum, Refused
@@ -236,8 +236,8 @@ class Reconciler:
             steps.append(step("resume_job", job))
         item.job = await write(self.client, Chain(desired, job, steps), self._dry_run)
         item.changes = merged.changes
-        if desired.has_secret and may_update and self.options.dry_run:
-            entry.notes.append("a dry run cannot compare a credential with the stored one, which an import replaces")
+        if self.options.dry_run:
+            item.changes = [*merged.changes, *changed_credentials(item.job)]
         elif desired.has_secret and item.job["version"] != job["version"]:
             item.changes = [*merged.changes, *await self._changed_credentials(job, item.job)]
         item.result = "updated" if item.changes else "unchanged"

@@ -1,7 +1,6 @@
 """Seal the credentials in the API's commands, before they reach the Raft log (node/policy/sealing.py)."""
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -9,13 +8,22 @@ from node.base.encryption import DataKey, DecryptionError, MissingKey, SecretCip
 from node.base.keyring import KeyStore
 from node.interface.errors import Unavailable
 from node.interface.placeholders import Credential
-from node.policy.sealing import SEALING_VERSION, DataKeys, data_key_name, new_data_key, plain_credentials, sealed_record
+from node.policy.sealing import (
+    SEALING_VERSION,
+    DataKeys,
+    data_key_name,
+    new_data_key,
+    plain_credentials,
+    sealed_digest,
+    sealed_record,
+)
 from node.service.core.paging import in_turns
 from node.service.core.reads import Reads
 from node.session.key_check import uses_removed_key
 from statemachine.model.limits import DATA_KEY_TEAM
-from statemachine.model.records import Job, Team
+from statemachine.model.records import IdempotencyEntry, Job, Team
 from statemachine.protocol.commands import AddDataKey, Command, CreateJobs, PutJob, PutTeam, RegisterRelease
+from statemachine.queries.read_view import ReadView
 
 COMMANDS_WITH_CREDENTIALS = frozenset({PutJob, PutTeam, CreateJobs, RegisterRelease})
 _BATCH_FIELDS: Mapping[type, str] = {CreateJobs: "creates", RegisterRelease: "changes"}
@@ -89,14 +97,25 @@ class Sealer:
             except MissingKey, DecryptionError:
                 raise Unavailable(NO_DATA_KEY) from None
 
-    def _sealed_put(self, put: Any, credentials: Sequence[Credential], key: DataKey) -> Command:
-        field = "job" if type(put) is PutJob else "team"
-        record = getattr(put, field)
+    def _sealed_put(self, put: Command, credentials: Sequence[Credential], key: DataKey) -> Command:
         with self._reads.open_at(0) as (view, _):
-            before: Job | Team | None = view.job(record.job_id) if field == "job" else view.team(record.team)
-            kept = {} if before is None else DataKeys(view, self._cipher).ciphertexts(before)
-        sealed: Command = replace(put, **{field: sealed_record(record, credentials, key, kept)})
-        return sealed
+            keys = DataKeys(view, self._cipher)
+            if type(put) is PutTeam:
+                kept = keys.ciphertexts(view.team(put.team.team))
+                return replace(put, team=sealed_record(put.team, credentials, key, kept))
+            assert type(put) is PutJob
+            job = sealed_record(put.job, credentials, key, keys.ciphertexts(view.job(put.job.job_id)))
+            if put.idempotency_key is None:
+                return replace(put, job=job)
+            # A repeated request needs the stored digest, which may be from before a rotation or the upgrade.
+            first = view.idempotency_entry(job.team, put.idempotency_key)
+            if first is not None and keys.opened_digest(job.team, first.digest) == put.body_digest:
+                return replace(put, job=job, body_digest=first.digest)
+        return replace(put, job=job, body_digest=sealed_digest(job.team, put.body_digest, key))
+
+    def opened_entry(self, view: ReadView, team: str, entry: IdempotencyEntry) -> IdempotencyEntry:
+        """Return the record of an idempotency key with the digest that its request has."""
+        return replace(entry, digest=DataKeys(view, self._cipher).opened_digest(team, entry.digest))
 
     def opened[Record: Job | Team](self, record: Record) -> Record:
         """Return a stored record with the credentials that this node can decrypt."""

@@ -18,7 +18,9 @@ from node.base.keyring import Keyring, KeyStore
 from node.base.proposals import commit
 from node.interface.edits import changed_fields
 from node.interface.errors import Conflict, Invalid, Unavailable
+from node.interface.jobs import JobPut
 from node.leader.sealing import SealingLoop
+from node.service.jobs import digest_of
 from node.service.secrets import SecretRequest
 from node.service.teams import TeamRequest
 from raftlog.base.config import COMMAND_BYTES_MAX
@@ -141,6 +143,22 @@ async def test_a_rotation_rewrites_no_job_and_later_credentials_get_another_data
     assert header.data_key != signing_key.data_key
     await run(node, job_id)
     assert [call.headers["Authorization"] for call, _ in receiver.seen] == ["hunter2", "hunter3"]
+
+
+async def test_a_repeated_request_is_recognized_although_its_digest_is_sealed(
+    node: LiveNode, receiver: Receiver, keys: KeyStore
+) -> None:
+    jobs = node.service.jobs
+    first = await jobs.create(receiver.job(), idempotency_key="create")
+    put = JobPut(job=first.job_id, request=receiver.job("hunter3"), idempotency_key="put")
+    await jobs.put(put)
+    assert digest_of(receiver.job()) not in b"".join(node.log.commands)
+    for keyring in (OLD, PROMOTED):
+        keys.use(keyring)
+        assert (await jobs.create(receiver.job(), idempotency_key="create")).job_id == first.job_id
+        assert (await jobs.put(put)).view.job.version == 2
+        with pytest.raises(Conflict, match="idempotency key"):
+            await jobs.create(receiver.job("hunter4"), idempotency_key="create")
 
 
 async def test_a_corrected_credential_ends_the_backoff(node: LiveNode, receiver: Receiver) -> None:

@@ -84,12 +84,12 @@ def test_import_shows_no_credential(horae: Horae, crontab: Path, output: str) ->
 
 
 def test_import_applies_a_changed_credential(horae: Horae, server: Server, crontab: Path) -> None:
-    def summary() -> dict[str, int]:
-        return json.loads(horae("crontab", "import", str(crontab), "--tz", "UTC").stdout)["summary"]
+    def summary(*flags: str) -> dict[str, int]:
+        return json.loads(horae("crontab", "import", str(crontab), "--tz", "UTC", *flags).stdout)["summary"]
 
     assert (summary()["created"], summary()["unchanged"]) == (2, 2)
     crontab.write_text(CRONTAB.replace("hunter2", "changed"))
-    assert summary()["updated"] == 2
+    assert summary("--dry-run")["updated"] == summary()["updated"] == 2
     stored = str([parts_of(job) for job in server.backend.jobs()])
     assert stored.count("changed") == 3 and "hunter2" not in stored
 
