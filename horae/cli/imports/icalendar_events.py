@@ -95,8 +95,10 @@ def _calendars(file: BinaryIO) -> list[icalendar.Calendar]:
         text = read_text(file, FILE_BYTES_MAX, errors="replace")
     except UnreadableText as error:
         raise InvalidCalendar(str(error)) from None
+    if "BEGIN:VCALENDAR" not in text.upper():
+        raise InvalidCalendar("is not a valid iCalendar file (it has no BEGIN:VCALENDAR); download the .ics file")
     try:
-        unfolded = Contentlines.from_ical(text)  # type: ignore[no-untyped-call]
+        unfolded = Contentlines.from_ical(re.sub(r"\r+\n?", "\n", text))  # type: ignore[no-untyped-call]
         lines = [line.strip() for line in unfolded if _NEEDED_LINE.match(line)]
         if not lines or lines[-1].upper() != "END:VCALENDAR":  # The parser drops a calendar that was cut off.
             raise ValueError("it does not end with END:VCALENDAR")

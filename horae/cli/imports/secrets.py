@@ -17,6 +17,7 @@ from node.interface.placeholders import Credential, credentials_of
 MOVABLE_FIELDS = ("env", "headers", "metadata")
 """The target fields in which a reference can stand for a whole value."""
 STEM_LENGTH_MAX, SUFFIX_LENGTH = 48, 6
+PLACEHOLDER_NOTES_MAX = 100
 
 
 def movable_credentials(entry: Imported) -> Iterator[Credential]:
@@ -31,7 +32,7 @@ def note_placeholders(imported: Sequence[Imported]) -> None:
     """Say how to replace each credential that a printed manifest has as a placeholder."""
     for entry in imported:
         movable = list(movable_credentials(entry))
-        for one in credentials_of(entry.body or {}):
+        for one in credentials_of(entry.body or {})[:PLACEHOLDER_NOTES_MAX]:
             remedy = "pass --store-secrets" if one in movable else "import without -o yaml"
             entry.notes.append(f"{one.path} has a credential, which is not shown; fill it in, or {remedy}")
 

@@ -31,7 +31,7 @@ def _completer(fetch: Fetch) -> Callable[[click.Context, click.Parameter, str], 
     def complete(context: click.Context, parameter: click.Parameter, prefix: str) -> Candidates:
         async def request() -> Candidates:
             server, (token, _) = context.params.get("server") or "", current_token()
-            async with asyncio.timeout(COMPLETION_TIMEOUT_S), connect(server, token, current_tls()) as client:
+            async with connect(server, token, current_tls()) as client, asyncio.timeout(COMPLETION_TIMEOUT_S):
                 return await fetch(client, context.params.get("team"), prefix)
 
         try:

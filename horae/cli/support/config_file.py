@@ -143,6 +143,8 @@ def _checked(where: str, key: str, option: click.Option, value: Any) -> Any:
             raise click.UsageError(f"{where} must be {describe_range(limits)}")
     elif not isinstance(value, str):
         raise click.UsageError(f"{where} must be a string")
+    elif isinstance(option.type, click.Path) and not value.strip():  # It would mean the file's own directory.
+        raise click.UsageError(f"{where} is empty; give it a path, or remove the line")
     return value
 
 

@@ -158,6 +158,8 @@ def expand_variables(text: str, variables: Mapping[str, str]) -> str:
 
 
 PULLS = {"Always": "always", "IfNotPresent": "missing", "Never": "never"}
+EXPANDED_LENGTH_MAX = MIB
+"""A few variables that each repeat the one before could otherwise mean gigabytes."""
 GRACE_S_DEFAULT = 30
 BACKOFF_LIMIT_DEFAULT = 6
 BACKOFF_S_MAX = 360.0
@@ -170,6 +172,7 @@ class _Reader(Reader):
     def __init__(self, imported: Imported, *, is_lossy: bool) -> None:
         super().__init__(imported)
         self._is_lossy = is_lossy
+        self._expanded_length = 0
 
     def unsupported(self, path: str, message: str) -> None:
         """Report an unsupported field: as a note with --lossy, otherwise as an error."""
@@ -180,9 +183,15 @@ class _Reader(Reader):
 
     def expand(self, text: str, variables: Mapping[str, str], path: str) -> str:
         """Expand a text, and name the variables that only Kubernetes could set. `$(date)` is meant for a shell."""
-        for found in _REFERENCE.finditer(text):
-            if (name := found["name"]) and name.isupper() and name not in variables:
-                self.note(path, f"$({name}) stays as it is, because env does not give it a value")
+        if self._expanded_length > EXPANDED_LENGTH_MAX:
+            return text
+        names = [found["name"] for found in _REFERENCE.finditer(text) if found["name"]]
+        for name in dict.fromkeys(name for name in names if name.isupper() and name not in variables):
+            self.note(path, f"$({name}) stays as it is, because env does not give it a value")
+        self._expanded_length += sum(len(variables.get(name, "")) for name in names)
+        if self._expanded_length > EXPANDED_LENGTH_MAX:
+            self.reject(path, f"references such as $(NAME) repeat more than {EXPANDED_LENGTH_MAX:,} characters")
+            return text
         return expand_variables(text, variables)
 
     def leftover(self, path: str, value: Any) -> None:
@@ -299,7 +308,7 @@ def _variables(reader: _Reader, entries: list[Any], path: str) -> dict[str, str]
                 f"the value comes from a {kinds}; use a literal or ${{secret:NAME}}, see `horae secret set`",
             )
         else:
-            variables[name] = reader.expand(value or "", variables, f"{path}.{name}")
+            variables[name] = reader.expand(value or "", variables, f"{path}[{number}]")
         reader.finish(members, f"{path}[{number}]")
     return variables
 

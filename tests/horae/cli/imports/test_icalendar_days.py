@@ -93,6 +93,11 @@ def test_saved_form_does_not_change_the_days(save: Save) -> None:
     assert read(save(GOOGLE.decode().replace("\r", ""))) == read(GOOGLE)
 
 
+@pytest.mark.parametrize("line_break", [b"\r", b"\r\r\n"])
+def test_other_line_breaks_do_not_change_the_days(line_break: bytes) -> None:
+    assert read(line_break.join(GOOGLE.splitlines())) == read(GOOGLE)
+
+
 def test_events_that_share_a_uid_are_all_taken() -> None:
     content = calendar(
         holiday("20270101", "New Year"),

@@ -271,10 +271,11 @@ def test_choices_ignore_case(served: list[ServeSettings], file: Path) -> None:
         (LEAST + "log_level = 'loud'", "log_level"),
         (LEAST + "http = 'a'", "http"),
         (LEAST + "tls_cert = '/'", "tls_cert"),
+        (LEAST.replace('"/d"', '""'), "data_dir"),
         (LEAST + "public_url = 'a'", "public-url"),
         (LEAST.replace('node_id = "n1"', ""), "node_id"),
     ],
-    ids=["choice", "address", "path", "url", "missing"],
+    ids=["choice", "address", "path", "empty", "url", "missing"],
 )
 def test_error_names_the_file(served: list[ServeSettings], file: Path, text: str, name: str) -> None:
     file.write_text(text)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from horae.cli.support.manifests import dump_yaml, read_manifests
+from tests.support.horae.kubernetes import cron_job
 
 MEMORY_BYTES_MAX = 1024**3
 RUN_CAPPED = f"""
@@ -32,6 +33,7 @@ CAUSE_BY_COMMAND = {
     "job validate -f dots.json": "args (line 1)",
     "dkron import key.json --tz UTC -o yaml": "key.json:1",
     "k8s import key.yaml -o yaml": "key.yaml:1",
+    "k8s import variables.json --target container -o yaml": "repeat more than 1,048,576 characters",
     "k8s import long.yaml -o yaml": "limit of 64 MiB of text",
     "job apply -f /dev/zero": "limit of 128 MiB",
     "job create -f /dev/zero": "limit of 128 MiB",
@@ -68,6 +70,9 @@ def test_endless_or_explosive_input_is_refused_with_its_cause(tmp_path: Path) ->
     (tmp_path / "dots.json").write_text(json.dumps(job | {"args": {"k." * 50_000: [0] * 50_000}}))
     cronjob = "---\n{kind: CronJob, apiVersion: batch/v1}"
     (tmp_path / "key.yaml").write_text(f"args:\n  ? {'k' * 100_000}\n  : {[0] * 50_000}\n{dump_yaml(job)}{cronjob}")
+    variables = [{"name": f"V{n + 1}", "value": f"$(V{n})" * 10} for n in range(12)]
+    variables.insert(0, {"name": "k" * 100_000, "value": "".join(f"$(A{n})" for n in range(20_000))})
+    (tmp_path / "variables.json").write_text(json.dumps(cron_job(container={"env": variables})))
     (tmp_path / "horae").mkdir()
     contexts = '[contexts.zero]\nservers = ["http://127.0.0.1:7"]\ntoken_file = "/dev/zero"\n'
     contexts += '[contexts.ca]\nservers = ["https://127.0.0.1:7"]\nca_file = "/dev/zero"\n'
