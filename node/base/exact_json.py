@@ -33,7 +33,7 @@ _decode_plain = msgspec.json.Decoder(float_hook=_plain_number).decode
 
 
 def decode_with_exact_args(text: bytes) -> Any:
-    """Decode a request or a response: its members named `args` like `decode_exact`, and the rest with plain floats."""
+    """Decode a request or a response: its `args` and a task's `result` like `decode_exact`, the rest with floats."""
     try:
         return _decode_plain(text)
     except _Respelled:  # Few texts need the slower pass.
@@ -47,6 +47,12 @@ def _with_floats(value: Any) -> Any:
         case list():
             return list(map(_with_floats, value))
         case dict():
-            return {name: item if name == "args" else _with_floats(item) for name, item in value.items()}
+            return {name: _member(name, item) for name, item in value.items()}
         case _:
             return value
+
+
+def _member(name: str, value: Any) -> Any:
+    if name == "target":  # The `args` of a Kubernetes container are not the job's, and are not stored as text.
+        return msgspec.json.decode(msgspec.json.encode(value))
+    return value if name in ("args", "result") else _with_floats(value)
