@@ -46,7 +46,7 @@ def delete_group(ctx: ApplyContext, command: DeleteGroup) -> GroupReply:
     if command.expected_version not in (None, group.version):
         return GroupReply(code="version_conflict", version=group.version)
     job_id = next((row[len(key) :].decode() for row, _ in ctx.transaction.rows(key, db=ctx.tables.group_jobs)), None)
-    if job_id is not None or group.running or group.waiting:
+    if job_id is not None or group.running or group.waiting or group.joining:
         return GroupReply(code="group_in_use", detail=job_id)
     keep_deleted_version(ctx, group.version, "group", command.team, command.name)
     ctx.groups.delete(key)

@@ -279,6 +279,15 @@ def test_a_job_that_leaves_its_group_during_the_walk_opens_it(cluster, short_ste
     assert state_of_new_run(cluster, "B") == "claimed"
 
 
+def test_a_group_outlives_the_walk_of_a_job_that_has_completed(cluster, short_steps):
+    cluster.apply(*map(finish, fill(cluster, 50, after_completion="delete")))
+    edit(cluster, group="g")
+    roll_up(cluster)
+    delete = c.DeleteGroup(now_ms=NOW_MS, team="t", name="g")
+    assert not cluster.table("jobs") and cluster.apply(delete).reply.code == "group_in_use"
+    assert [reply.code for reply in cluster.apply(WALK, delete).replies] == ["ok", "ok"]
+
+
 def test_the_release_from_a_quarantine_counts_again(cluster, short_steps):
     leave_one_open(cluster, position=-1)
     edit(cluster, overlap_policy="skip")

@@ -11,6 +11,7 @@ from statemachine.model.records import OVERDUE
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_run
+from statemachine.store import unfinished
 from tests.support.marks import example_count, long_cases
 from tests.support.statemachine.driver import Driver, Outcome, scratch_driver
 from tests.support.statemachine.random_histories import (
@@ -111,6 +112,23 @@ def test_invariants_hold_in_a_long_history(seed: int) -> None:
 def test_invariants_hold_when_runs_become_overdue(seed: int) -> None:
     state = play(random_history(seed)[:60], ticking_commands)
     assert any(run.reason == OVERDUE for run in state.runs.values())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [4, *long_cases(5, 6, 7, 8, 9)])
+def test_invariants_hold_with_marks_and_unfinished_walks(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"RECENT_RUNS_MAX": 2, "_PAGE": 3, "HISTORY_READS_MAX": 4}.items():
+        monkeypatch.setattr(unfinished, name, value)
+    monkeypatch.setattr("statemachine.history.rollup.RECENT_RUNS_MAX", 1)
+    walked = set()
+
+    def generate(state: State, values: list[int], now_ms: int) -> tuple[list[c.Command], str, int]:
+        sent, node, now_ms = commands(state, values, now_ms)
+        walked.update(state.walked)
+        return [*sent, c.WalkRuns(now_ms=now_ms, job_ids=state.walked[values[-1] % 2 :])], node, now_ms
+
+    play(random_history(seed), generate)
+    assert walked
 
 
 @pytest.mark.long

@@ -45,6 +45,7 @@ class State:
             self.due = {tick.job_id: tick.due_ms for tick in view.due_until(END_OF_TIME_MS)}
             self.teams = {name: team for name in TEAMS if (team := view.team(name))}
             self.sessions = {session.node: session for session in view.sessions()}
+            self.walked = tuple(view.walked_jobs())
             self.ended = view.ended_sessions()
             self.outbox = [(notice.next_ms, notice.number) for notice in view.notifications_until(END_OF_TIME_MS)]
             self.clock_ms = view.clock_ms() or 0
