@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from statemachine.model.records import Job, Quarantine, has_concurrency_limit
 from statemachine.protocol.commands import JobReply, PlainReply, ReleaseQuarantine, ReportStall
 from statemachine.runs.overlap.promotion import abort_parked
+from statemachine.runs.ticks.creation import definition_at
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.due_keys import tick_key
 from statemachine.store.errors import best_effort
@@ -67,12 +68,22 @@ def release_quarantine(ctx: ApplyContext, command: ReleaseQuarantine) -> JobRepl
         quarantined, job = job, replace(clear_quarantine(ctx, job), interruptions=past)
         ctx.put_job(job)
         reindex_health(ctx, quarantined, job)
-        start_walk(ctx, job, counts_active=has_concurrency_limit(job), group=job.group)  # One may have been cut short.
+        _walk_again(ctx, job)
         due_ms = next_tick(ctx.transaction, ctx.tables, job)
         if due_ms is not None:
             set_next_due(ctx, job, due_ms)
             notify_bucket_owner(ctx, job.job_id, due_ms)
     return JobReply(job_id=job.job_id, version=job.version)
+
+
+def _walk_again(ctx: ApplyContext, job: Job) -> None:
+    """Start a walk with every duty, because a quarantine ends the job's walks, also those of edits during it."""
+    version, target = job.version, (job.whole("target"), job.run_on)
+    while earlier := definition_at(ctx, job.job_id, version - 1):
+        if (earlier.whole("target"), earlier.run_on) != target:
+            break
+        version -= 1
+    start_walk(ctx, job, counts_active=has_concurrency_limit(job), group=job.group, retarget_version=version)
 
 
 def edit_in_quarantine(ctx: ApplyContext, job_id: str, edit: Callable[[], JobReply]) -> JobReply:

@@ -69,7 +69,7 @@ def back_off(driver, run_ids, token=1):
 def edit(driver, **fields):
     with driver.read_view() as view:
         job = view.job("A")
-    job = replace(job, **{"version": job.version + 1, "first_due_ms": None, "change": None} | fields)
+    job = replace(job, change=None, **{"version": job.version + 1, "first_due_ms": None, "quarantine": None} | fields)
     assert driver.apply(c.PutJob(now_ms=NOW_MS, job=job, expected_version=job.version - 1)).reply.code == "ok"
 
 
@@ -297,6 +297,22 @@ def test_the_release_from_a_quarantine_counts_again(cluster, short_steps):
     cluster.apply(c.ReleaseQuarantine(now_ms=NOW_MS, job_id="A"))
     walk_to_the_end(cluster)
     assert state_of_new_run(cluster) == "skipped"
+
+
+@pytest.mark.parametrize(("change", "state"), [({"target": CORRECTED}, "claimed"), ({"priority": 9}, "retrying")])
+def test_a_target_that_is_corrected_in_quarantine_ends_the_backoffs_at_the_release(cluster, change, state):
+    back_off(cluster, run_ids := fill(cluster, 2))
+    cluster.apply(STALL)
+    edit(cluster, **change)
+    edit(cluster, description="a later edit")
+    cluster.apply(c.ReleaseQuarantine(now_ms=NOW_MS, job_id="A"))
+    assert states(cluster, run_ids) == {state}
+
+
+def test_a_tick_that_is_not_due_does_not_count_against_a_run_s_own_limit(cluster):
+    cluster.put("A")
+    cluster.apply(fire(tick(NOW_MS + 1000)))
+    assert state_of_new_run(cluster, overlap_policy="skip") == "claimed"
 
 
 def test_a_backoff_for_the_new_target_outlasts_a_second_edit(cluster, short_steps):
