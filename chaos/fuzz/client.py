@@ -399,9 +399,8 @@ class Client:
             subject = response.get("run_id") or response.get("backfill_id") or job.job_id
             self._model.operations.append(operation(_OPERATIONS[action], subject, body, when))
         if action in ("PUT", "PATCH"):
-            definition = _verified(
-                response, job.current.definition | body if action == "PATCH" else body, when, job.current.definition
-            )
+            requested = _patched(job.current.definition, body) if action == "PATCH" else body
+            definition = _verified(response, requested, when, job.current.definition)
             if definition != job.current.definition:
                 job.define(definition, when)
         elif action == "rollback":
@@ -530,6 +529,12 @@ class Client:
         _require(check_access(self._model, self._model.exchanges[-1]))
         commit_ms = cluster.now_ms if is_disturbed else sent_ms + COMMIT_LATENCIES * cluster.latency_s * 1000
         return response, Span(sent_ms, min(cluster.now_ms, commit_ms))
+
+
+def _patched(definition: Json, patch: Json) -> Json:
+    """Return what a patch asks for. A switch to `at_most_once` drops the default retries."""
+    is_switch = (definition["delivery"], patch.get("delivery")) == ("at_least_once", "at_most_once")
+    return definition | ({"max_retries": 0} if is_switch and definition["max_retries"] == 3 else {}) | patch
 
 
 def _verified(shown: Json, requested: Json, when: Span, before: Json | None = None) -> Json:

@@ -18,7 +18,7 @@ from node.interface.errors import FieldError, Invalid, NotFound
 from node.interface.jobs import JobName, JobRef
 from node.interface.timeouts import timeout_of
 from node.service.scheduler import Scheduler
-from statemachine.model.job_spec import JobRequest
+from statemachine.model.job_spec import DEFAULT_RETRIES, JobRequest
 from statemachine.model.limits import NAME_LENGTH_MAX, TEAM_LENGTH_MAX
 from statemachine.model.records import Job
 
@@ -96,7 +96,11 @@ def job_request(body: Any, defaults: JobName | None = None) -> JobRequest:
 
 def patched_request(job: Job, patch: Any) -> JobRequest:
     """Return the job's definition with a merge patch applied. Raise Invalid or Forbidden."""
-    return _with_timeout(job_request(merged(job, patch)))
+    definition = merged(job, patch)
+    had_default_retries = job.max_retries == DEFAULT_RETRIES[job.delivery]
+    if patch.get("delivery") == "at_most_once" and "max_retries" not in patch and had_default_retries:
+        del definition["max_retries"]  # Nobody chose these retries, and they would repeat a call that timed out.
+    return _with_timeout(job_request(definition))
 
 
 def _with_timeout(request: JobRequest) -> JobRequest:

@@ -34,7 +34,7 @@ from node.policy.timeline import spec_of, with_moves_of
 from statemachine.jobs.validation import task_errors
 from statemachine.model.defaults import non_default_reader
 from statemachine.model.fields import ErrorAt, limit_errors
-from statemachine.model.job_spec import GRACE_DEFAULT_MIN_S, IntervalMode, JobRequest, JobSpec, Notify
+from statemachine.model.job_spec import DEFAULT_RETRIES, GRACE_DEFAULT_MIN_S, IntervalMode, JobRequest, JobSpec, Notify
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
     CALENDAR_NAME_LENGTH_MAX,
@@ -48,8 +48,6 @@ from statemachine.model.records import Job, TimeField
 from statemachine.model.targets import HTTP_NO_RETRY_DEFAULT, HttpTarget, TaskTarget
 
 PRIORITIES = {"low": 2, "normal": 5, "high": 8}
-DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
-"""Default retries by delivery mode. `at_most_once` gets none, because a failed attempt may still have had an effect."""
 TZ_WITHOUT_WALL_TIMES = "UTC"
 """Time zone of a job whose times do not depend on one. Other jobs must set `tz`: a guess could fire at a wrong hour."""
 PAST_DAYS_MAX = 366

@@ -46,6 +46,8 @@ Weekday = Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
 WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
 WORK_WEEK_DEFAULT = WEEKDAYS[:5]
 DeliveryMode = Literal["at_least_once", "at_most_once"]
+DEFAULT_RETRIES = {"at_least_once": 3, "at_most_once": 0}
+"""Default retries by delivery mode. `at_most_once` gets none, because a failed attempt may still have had an effect."""
 NotifyEvent = Literal["dead", "failed", "recovered", "late", "skipped", "output", "unhealthy", "overdue"]
 """dead: a run used all its attempts. failed: an attempt failed. recovered: a run succeeded after a failure
 notification. late: a run started late. skipped: a tick was skipped unintentionally. output: a run wrote output.

@@ -17,8 +17,8 @@ from httpapi.formats.job_definition import MISSING, Change, changes_as_json, is_
 from node.base.clock import SystemClock
 from node.interface.placeholders import credentials_of
 from node.interface.timeouts import default_timeout_s
-from node.policy.validation import DEFAULT_RETRIES, TZ_WITHOUT_WALL_TIMES
-from statemachine.model.job_spec import DEFINITION_FIELDS
+from node.policy.validation import TZ_WITHOUT_WALL_TIMES
+from statemachine.model.job_spec import DEFAULT_RETRIES, DEFINITION_FIELDS
 
 
 def definition_of(job: Json) -> dict[str, Any]:

@@ -244,7 +244,13 @@ async def test_at_most_once_defaults_to_no_retries_and_can_be_patched(api: TestC
     for patch, expected in [
         ({"priority": 1}, ("at_most_once", 0)),
         ({"max_retries": 2}, ("at_most_once", 2)),
+        ({"delivery": None}, ("at_least_once", 2)),
+        ({"delivery": "at_most_once"}, ("at_most_once", 2)),
         ({"delivery": None, "max_retries": None}, ("at_least_once", 3)),
+        ({"delivery": "at_most_once", "max_retries": 3}, ("at_most_once", 3)),
+        ({"delivery": "at_most_once"}, ("at_most_once", 3)),
+        ({"delivery": None}, ("at_least_once", 3)),
+        ({"delivery": "at_most_once"}, ("at_most_once", 0)),
     ]:
         body = await (await api.patch(path, json=patch)).json()
         assert (body["delivery"], body["max_retries"]) == expected
