@@ -32,6 +32,8 @@ class Remote:
     """True if an earlier claim has started the attempt. The assignment's `timeout_s` is then the time that is left."""
     may_create: bool = True
     """False if an attempt that cannot be found must not be started. Its outcome is then `lost`."""
+    may_repeat: bool = True
+    """False if the other system must not retry the work, unless the target asks for that."""
     stop: asyncio.Event = field(default_factory=asyncio.Event)
     """Set to stop the attempt. Its outcome is `cancelled` once it has exited."""
 

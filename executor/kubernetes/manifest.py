@@ -41,6 +41,9 @@ def job_manifest(assignment: Assignment, name: str) -> dict[str, Any]:
     spec["ttlSecondsAfterFinished"] = max(ttl_s or 0, UNRECORDED_TTL_S)
     deadline_s, timeout_s = spec.get("activeDeadlineSeconds"), math.ceil(assignment.timeout_s)
     spec["activeDeadlineSeconds"] = timeout_s if deadline_s is None else min(deadline_s, timeout_s)
+    has_own_limit = any(spec.get(name) is not None for name in ("backoffLimit", "backoffLimitPerIndex"))
+    if assignment.remote is not None and not assignment.remote.may_repeat and not has_own_limit:
+        spec["backoffLimit"] = 0  # By default, Kubernetes repeats a failed pod six times.
     # `$$` keeps Kubernetes from expanding the args. These variables go first, so that the others can refer to them.
     variables = [{"name": key, "value": text.replace("$", "$$")} for key, text in attempt_variables(assignment).items()]
     for container in (*(pod["spec"].get("initContainers") or ()), *pod["spec"]["containers"]):

@@ -294,7 +294,7 @@ class Attempts:
             return
         if attempt.kind in self._remote:
             handle = self._remote[attempt.kind].new_handle(attempt.definition.target, attempt.definition.job.name)
-            attempt.remote = Remote(handle=handle)
+            attempt.remote = Remote(handle=handle, may_repeat=attempt.definition.job.delivery == "at_least_once")
         self._pending[attempt.key] = attempt
         self._reserve(attempt, 1)
         self._sink.commit_start(attempt)

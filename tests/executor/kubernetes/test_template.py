@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from executor.base.interface import Assignment
+from executor.base.interface import Assignment, Remote
 from executor.kubernetes.manifest import job_manifest, new_job_name
 from executor.registry import check_target
 from horae.cli.support.job_options import build_request
@@ -55,6 +55,18 @@ def test_manifest_only_adds_to_the_template() -> None:
     spec = job["spec"]
     del spec["ttlSecondsAfterFinished"], spec["template"]["metadata"], spec["template"]["spec"]["containers"][0]["env"]
     assert spec == template["spec"]
+
+
+@pytest.mark.parametrize(
+    ("may_repeat", "own", "limit"),
+    [(False, {}, 0), (False, {"backoffLimit": 2}, 2), (False, {"backoffLimitPerIndex": 1}, None), (True, {}, None)],
+)
+def test_kubernetes_does_not_repeat_an_at_most_once_run_unasked(may_repeat, own, limit):
+    template = {"spec": {"template": job_template("")["spec"]["template"], **own}}
+    fields = {"run_id": "r", "job_id": "j", "attempt": 1, "fence_token": 1, "due_at": "", "args": b"1", "started_ms": 0}
+    remote = Remote(handle="name", may_repeat=may_repeat)
+    job = job_manifest(Assignment(**fields, target=target(template), timeout_s=60, remote=remote), "name")
+    assert job["spec"].get("backoffLimit") == limit
 
 
 @pytest.mark.parametrize(("name", "prefix"), [("Nightly report!", "nightly-report"), ("日報", "horae")])

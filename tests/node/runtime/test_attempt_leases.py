@@ -360,6 +360,7 @@ def test_takeover_creates_a_missing_job_only_if_that_is_safe(
     first, second = (one.remote for one in cluster.jobs.assignments)
     assert first is not None and second is not None
     assert (second.handle, second.is_takeover, second.stop.is_set()) == (first.handle, True, case == "cancelled")
+    assert first.may_repeat is (case != "at_most_once")
     assert case == "cancelled" or second.may_create is (case == "plain")
 
 
