@@ -85,8 +85,9 @@ async def test_job_response_has_all_fields(api: TestClient) -> None:
     assert body["target"]["method"] == "POST"
     assert body["run_at"] is body["starts_at"] is body["ends_at"] is None
     assert body["labels"] == {}
-    assert list(body)[-7:] == [
+    assert list(body)[-8:] == [
         "version",
+        "next_tick_at",
         "next_run_at",
         "created_at",
         "updated_at",
