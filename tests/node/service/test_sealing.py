@@ -19,6 +19,7 @@ from node.base.proposals import commit
 from node.interface.edits import changed_fields
 from node.interface.errors import Conflict, Invalid, Unavailable
 from node.interface.jobs import JobPut
+from node.interface.runs import Completion
 from node.leader.sealing import SealingLoop
 from node.service.jobs import digest_of
 from node.service.secrets import SecretRequest
@@ -42,7 +43,7 @@ SIGNING_KEY = "hunter2 signs the requests"
 
 
 class Receiver:
-    """A server that echoes the header `Authorization`, and fails under /fail with a redirect to the same path."""
+    """A server that echoes the header `Authorization`, redirects under /fail, and accepts work under /later."""
 
     def __init__(self) -> None:
         self.seen: list[tuple[web.Request, bytes]] = []
@@ -50,8 +51,9 @@ class Receiver:
 
     async def handle(self, request: web.Request) -> web.Response:
         self.seen.append((request, await request.read()))
-        status = 302 if request.path.startswith("/fail") else 200
-        return web.Response(status=status, headers={"Location": "?again"}, text=request.headers.get("Authorization"))
+        status = {"fail": 302, "later": 202}.get(request.url.parts[1], 200)
+        headers = {"Location": "?again"} | ({"Horae-Completion": "async"} if status == 202 else {})
+        return web.Response(status=status, headers=headers, text=request.headers.get("Authorization"))
 
     def job(self, token: str = "hunter2", path: str = "run", **fields: Any) -> JobRequest:
         target = HttpTarget(url=self.url + path, headers={"Authorization": token}, signing_secret=SIGNING_KEY)
@@ -170,6 +172,15 @@ async def test_a_corrected_credential_ends_the_backoff(node: LiveNode, receiver:
     assert [call.headers["Authorization"] for call, _ in receiver.seen] == ["hunter2", "hunter3"]
 
 
+async def test_an_asynchronous_completion_is_masked(node: LiveNode, receiver: Receiver) -> None:
+    job_id = (await node.service.jobs.create(receiver.job(path="later"))).job_id
+    started = await node.wait_for_run(await node.service.jobs.run_now(job_id), RunState.RUNNING)
+    await node.service.runs.complete(
+        started.run_id, token=started.token, completion=Completion(outcome="failed", detail="bad hunter2")
+    )
+    assert (await node.wait_for_run(started, RunState.DEAD)).attempts[0].detail == "bad ***"
+
+
 async def test_a_reference_inside_a_credential_is_expanded_and_in_use(node: LiveNode, receiver: Receiver) -> None:
     await node.service.secrets.put("key", SecretRequest(value="hunter3"))
     await run(node, (await node.service.jobs.create(receiver.job("hunter2 ${secret:key}"))).job_id)
@@ -284,11 +295,15 @@ async def test_a_job_that_changes_during_the_scan_is_sealed_by_the_next_pass(
 
 
 @pytest.mark.usefixtures("version_7")
-async def test_large_jobs_are_sealed_in_commands_that_fit(node: LiveNode) -> None:
+async def test_the_loop_seals_large_jobs_in_commands_that_fit_and_then_ends(
+    node: LiveNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.leader.sealing.SETTLE_S", 0)
     for name in "abcd":
         target = HttpTarget(url="http://127.0.0.1:9/", body="password=hunter2&" + "x" * 60_000)
         await node.service.jobs.create(JobRequest(name=name, schedule="@every 9h", target=target))
-    await seal_stored(node)
+    set_version(node.log.machine, 8)
+    await asyncio.wait_for(node.node.runtime._sealing.run(), 30)
     assert plain_tables(node) == set() and max(map(len, node.log.commands)) <= COMMAND_BYTES_MAX
 
 
