@@ -316,7 +316,12 @@ class Client:
                     self._record_create(line, result["job_id"], when)
         elif verb == "PUT" and path.startswith("/v1/jobs/") and not found:
             self._record_put(body, response.status, response.body, when)
-        elif path == "/v1/jobs:batchGet":
+        else:
+            self._record_other(verb, path, body, response, when)
+
+    def _record_other(self, verb: str, path: str, body: Any, response: Response, when: Span) -> None:
+        """Update the model after a successful request that saves no job."""
+        if path == "/v1/jobs:batchGet":
             shown = {item["name"]: item["job_id"] for item in response.body["items"]}
             for name in body["names"]:
                 self._holder(body["team"], name, shown.get(name))
@@ -324,6 +329,8 @@ class Client:
             for result in (one for one in response.body["results"] if one["status"] in (200, 404)):
                 if (deleted := self._holder(body["team"], result["name"], result.get("job_id"))) is not None:
                     self._record(deleted, "DELETE", {}, result, when)
+        elif verb == "PUT" and path.startswith("/v1/calendars/"):
+            self._notice_calendar(path.rpartition("/")[2])
         elif path == "/v1/tokens":
             expires_at = (
                 _after(body["expires_in"], response.body["expires_at"], when)
@@ -446,6 +453,8 @@ class Client:
                 job.resume(Span(until_ms - 1, max(until_ms - 1, job.current.started.last_ms)), is_automatic=True)
             elif when.first_ms > until_ms + PROMPT_MS and not self._model.has_fault(until_ms, when.last_ms):
                 raise Failed("pause-end", f"job {job.name} is still paused after {shown['paused_until']}")
+        if status == 200 and shown["version"] > job.current.version and job.current["exclude_calendars"]:
+            self._notice_reschedules(job)
         current = job.current
         state = "quarantined" if job.is_quarantined else "paused" if current.paused else "active"
         if status == 404 and current["after_completion"] == "delete":
@@ -457,6 +466,19 @@ class Client:
             job.pause(Span(paused_ms, when.last_ms if is_delayed else paused_ms + 100), is_automatic=True)
         elif status != 200 or (shown["version"], shown["state"]) != (current.version, state):
             raise Failed("unrequested-change", f"job {job.name} should be {state}, version {current.version}: {shown}")
+
+    def _notice_calendar(self, name: str) -> None:
+        for job in self._model.jobs.values():
+            if name in job.current["exclude_calendars"]:
+                self._notice_automatic_changes(job)
+
+    def _notice_reschedules(self, job: JobModel) -> None:
+        """Record the versions with which a changed calendar has taken back ticks that were fired ahead."""
+        writes = sum(len(self._model.requested(f"/v1/calendars/{name}")) for name in job.current["exclude_calendars"])
+        for item in reversed(self._get(f"/v1/jobs/{job.job_id}/versions") or ()):
+            is_next = (item["version"], item["change"]) == (job.current.version + 1, "reschedule")
+            if is_next and job.reschedules < writes:
+                job.reschedule(Span(unix_ms(item["updated_at"]), self._cluster.now_ms))
 
     def _read_histories(self) -> None:
         for job in self._model.jobs.values():

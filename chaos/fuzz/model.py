@@ -97,7 +97,7 @@ class Revision:
     fenced_ms: float = inf
     """The time at which a later change was acknowledged as effective."""
     is_automatic: bool = False
-    """True if the job paused or resumed itself."""
+    """True if the job paused or resumed itself, or a calendar rescheduled it."""
 
     def __getitem__(self, name: str) -> Any:
         return self.definition[name]
@@ -160,6 +160,7 @@ class JobModel:
     disabled_types: dict[str, list[str]]
     revisions: list[Revision] = field(default_factory=list)
     deleted: bool = False
+    reschedules: int = 0
     paused_until_ms: int | None = None
     runs: dict[str, Json] = field(default_factory=dict)
     """The last seen state of every run that the job's history ever listed, by run ID."""
@@ -232,6 +233,10 @@ class JobModel:
     def resume(self, when: Span, *, is_automatic: bool = False) -> None:
         self.paused_until_ms = None
         self._continue(when, paused=None, is_automatic=is_automatic)
+
+    def reschedule(self, when: Span) -> None:
+        self.reschedules += 1
+        self._continue(when, is_automatic=True)
 
     def delete(self, when: Span) -> None:
         self.current.ended, self.deleted = when, True

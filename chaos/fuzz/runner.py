@@ -61,17 +61,17 @@ def run_scenario(steps: Sequence[Step], model: Model | None = None) -> list[Find
             for number, step in enumerate(steps, start=1):
                 client.play(step)
                 if number % CHECK_EVERY_STEPS == 0 or findings:
-                    findings += _check_state(cluster)
+                    findings += _check_state(cluster, model)
                 if findings:
                     return findings
             unaccounted = client.finish()
-            findings += _check_state(cluster)
+            findings += _check_state(cluster, model)
             model.history = history_of(cluster, model)
             findings += check_scenario(model)
             findings += unaccounted
             if not findings:
                 client.run_tasks()
-                findings += _check_state(cluster)
+                findings += _check_state(cluster, model)
         except Failed as failure:
             findings.append(failure.finding)
         except Exception as error:
@@ -142,7 +142,7 @@ def _without_fields(steps: list[Step], fails: Callable[[Sequence[Step]], bool]) 
     return steps
 
 
-def _check_state(cluster: MemoryCluster) -> Iterator[Finding]:
+def _check_state(cluster: MemoryCluster, model: Model) -> Iterator[Finding]:
     try:
         invariants.check(cluster)
     except AssertionError as error:
@@ -155,7 +155,8 @@ def _check_state(cluster: MemoryCluster) -> Iterator[Finding]:
         ]
     if counters.healed or broken:
         yield Finding("repair", f"repaired {counters.healed}, would repair {broken}")
-    if counters.next_ticks_corrected:  # The time and the zone rules never change in a scenario.
+    # The time and the zone rules never change in a scenario.
+    if counters.next_ticks_corrected > sum(job.reschedules for job in model.jobs.values()):
         yield Finding("repair", f"corrected {counters.next_ticks_corrected} next ticks")
     if counters.commands_failed:
         yield Finding("failed-command", "a command raised an exception and was rolled back")

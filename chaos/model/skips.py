@@ -33,8 +33,16 @@ def _may_be_cancelled(job: Job, life: Lifetime) -> bool:
 
 
 def _calendar(job: Job, life: Lifetime) -> bool:
-    is_excluded = (may_be_excluded(job, tick.at_ms, tick.time, job.ended(life)) for tick in ticks_of(job, life))
-    return life.is_tick and not life.is_called and all(is_excluded)
+    return (
+        life.is_tick and not life.is_called and all(_may_be_on_holiday(job, one, life) for one in ticks_of(job, life))
+    )
+
+
+def _may_be_on_holiday(job: Job, tick: Tick, life: Lifetime) -> bool:
+    """Rule: "If the holiday is added only after midnight, that tick is skipped"."""
+    due_ms, ended = job.history.wall_ms(tick.due.latest_s), job.ended(life)
+    has_lost_its_day = tick.due.earliest_s <= ended.latest_s and may_be_excluded(job, due_ms, tick.due, ended)
+    return may_be_excluded(job, tick.at_ms, tick.time, ended) or has_lost_its_day
 
 
 def _deadline(job: Job, life: Lifetime) -> bool:

@@ -14,6 +14,8 @@ from node.cron.hashing import stable_jitter_ms
 
 AHEAD_S = Allowance(60.0)
 """A tick may get its record this long before its time."""
+ZONE_STEP_MS = 900_000
+"""Every zone's midnight is at a quarter of an hour."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +45,7 @@ class Ticks:
         self._history, self._seed, self._timeline = history, seed, timeline
         self._schedules = {version: self._schedule(version) for version in timeline.versions}
         self.by_time: dict[int, Tick] = {}
-        for tick in (*self._scheduled_ticks(), *self._one_off_ticks()):
+        for tick in map(self._wrapped, (*self._scheduled_ticks(), *self._one_off_ticks())):
             self.by_time[tick.at_ms] = _shared(self.by_time.get(tick.at_ms, tick), tick)
         self._keep_in_order()
 
@@ -59,6 +61,16 @@ class Ticks:
     def times(self) -> set[int]:
         """Return every time that is a tick or may have been expected to be one."""
         return set(self.by_time).union(*self._schedules.values())
+
+    def _wrapped(self, tick: Tick) -> Tick:
+        """Rule: "The offset also wraps at `ends_at` and at an excluded day"."""
+        at_s, due_ms = self._history.seconds(tick.at_ms), self._history.wall_ms(tick.due.latest_s)
+        may_cross_midnight = tick.at_ms // ZONE_STEP_MS < due_ms // ZONE_STEP_MS
+        for one in self._timeline.definitions(at_s, tick.due.latest_s):
+            crosses_end = one.ends_at_ms is not None and tick.at_ms <= one.ends_at_ms < due_ms
+            if crosses_end or (may_cross_midnight and (one.exclude_calendars or one.move_ticks)):
+                return replace(tick, due=Span(at_s, tick.due.latest_s))
+        return tick
 
     def _keep_in_order(self) -> None:
         """Rule: "After an edit, it is due by the first future tick at the latest"."""

@@ -276,7 +276,7 @@ class JobVersionResponse(ResponseBody, frozen=True, kw_only=True):
     updated_at: Annotated[Instant, doc("Time from which the version was in effect.")]
     updated_by: Annotated[str | None, field_doc(JobResponse, "updated_by")]
     change: Annotated[
-        ChangeKind, doc("What made the version. `reschedule` follows a change of the clock or of time zone rules.")
+        ChangeKind, doc("What made the version. `reschedule` follows a change of the clock, zone rules or a calendar.")
     ]
     restored_version: Annotated[int | None, doc("For a rollback, the version that it restored.")]
     paused_at: Annotated[Instant | None, field_doc(JobResponse, "paused_at")]

@@ -142,6 +142,10 @@ class Schedule:
         return scheduled_wall_s(self._ticks, tick_ms // 1000)
 
     @property
+    def ends_at_ms(self) -> int | None:
+        return self._ends_ms
+
+    @property
     def shortest_gap_s(self) -> int | None:
         """The least time between two ticks, in a fixed sample of at least a week. None for a one-off job."""
         return self._ticks.shortest_gap_s

@@ -5,7 +5,7 @@ from node.explain.evidence import Evidence
 from node.interface.explanations import Finding
 from node.policy.calendar_warnings import warnings_of, why_not_moved
 from node.policy.moved_ticks import MovedSchedule
-from node.policy.timeline import schedule_of
+from node.policy.timeline import due_ms_of, schedule_of
 from statemachine.model.records import Job
 
 
@@ -18,7 +18,7 @@ def calendar_finding(evidence: Evidence, tick_ms: int) -> Finding:
     """Explain a tick that is skipped as `calendar`."""
     if (moved := _move_finding(evidence, tick_ms)) is not None:
         return moved
-    names = evidence.calendars_excluding(tick_ms)
+    names = evidence.calendars_excluding(tick_ms) or evidence.calendars_excluding(due_ms_of(evidence.job, tick_ms))
     if not names:
         return Finding(code="calendar", severity="info", message="A calendar excluded that day, but no longer does.")
     return Finding(

@@ -8,8 +8,8 @@ from node.cron.schedule import Schedule
 from node.interface.explanations import SEVERITIES, Finding, Severity
 from node.policy.excluded_days import ExcludedDays, excluded_days
 from node.policy.make_up import MakeUp, job_command
-from node.policy.plans import excluded_days_of, make_plan, next_tick_to_run
-from node.policy.timeline import due_ms_of, schedule_of
+from node.policy.plans import excluded_days_of, make_plan, next_tick_to_run, planned_due_ms
+from node.policy.timeline import schedule_of
 from statemachine.model.limits import LAST_TICKS_MAX
 from statemachine.model.records import FINAL_STATES, Job, Run
 from statemachine.queries.read_view import ReadView
@@ -57,7 +57,7 @@ class Evidence:
         return any(run.state not in FINAL_STATES for run in recent) or not self.view.is_finished(self.job)
 
     def due_ms(self, tick_ms: int) -> int:
-        return due_ms_of(self.job, tick_ms)
+        return planned_due_ms(self.view, self.job, tick_ms)
 
     def is_to_be_excluded(self, tick_ms: int) -> bool:
         """Return whether a calendar excludes an unfired tick. One that the job got after the tick does not."""

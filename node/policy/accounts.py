@@ -54,7 +54,10 @@ def account_ticks(plan: Plan, *, expected_ms: int, now_ms: int, until_ms: int, r
             skips.append(excluded)
             tick_ms = timeline.ticks.next(excluded.until_ms)
             continue
-        runs.append(FireRun(due_ms=tick_ms, release_ms=due_ms, catch_up=due_ms < catches_up_before_ms))
+        if due_ms < now_ms and _has_lost_its_day(plan, tick_ms, now_ms):
+            skips.append(skip_range(timeline.ticks, tick_ms, tick_ms, SkipReason.CALENDAR))
+        else:
+            runs.append(FireRun(due_ms=tick_ms, release_ms=due_ms, catch_up=due_ms < catches_up_before_ms))
         if tick_ms == expected_ms:
             tick_ms = max(tick_ms, timeline.ticks.counterpart(tick_ms))
         tick_ms = timeline.ticks.next(tick_ms)
@@ -114,6 +117,14 @@ def _skip_excluded(plan: Plan, tick_ms: int, now_ms: int) -> FireSkip | None:
         return None
     last_ms = min(excluded_until_ms - 1, plan.timeline.due_until_ms(now_ms))
     return skip_range(plan.timeline.ticks, tick_ms, max(tick_ms, last_ms), SkipReason.CALENDAR)
+
+
+def _has_lost_its_day(plan: Plan, tick_ms: int, now_ms: int) -> bool:
+    """Return whether a tick's jitter was shortened to avoid an excluded day, but that day has already begun."""
+    excluded = plan.timeline.excluded
+    if excluded is None or excluded.excludes(tick_ms):  # A calendar that the job got after the tick does not apply.
+        return False
+    return excluded.excludes(now_ms) and excluded.excludes(plan.timeline.jittered_ms(tick_ms))
 
 
 def _catches_up_before_ms(job: Job, missed_before_ms: int) -> int:

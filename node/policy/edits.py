@@ -7,7 +7,7 @@ from itertools import islice, zip_longest
 from msgspec import json
 from msgspec.structs import replace
 
-from node.cron.schedule import InvalidSchedule, instant_text
+from node.cron.schedule import RULE_SHIFT_MAX_MS, InvalidSchedule, instant_text
 from node.interface.errors import Conflict, Invalid
 from node.policy.move_edits import with_calendars, with_open_moves
 from node.policy.timeline import earlier_spec, period_of, spec_of, timeline_of
@@ -21,6 +21,7 @@ from statemachine.model.limits import (
 from statemachine.model.records import FINAL_STATES, EarlierSchedule, Job, Run, RunState, has_same_timeline
 from statemachine.protocol.commands import PutJob
 from statemachine.queries.read_view import ReadView
+from statemachine.store.keys import run_id_of
 
 RUNS_READ_MAX = 1_000
 FIRED_STAYS_MS = CLOCK_SKEW_MAX_MS + 5_000
@@ -36,12 +37,12 @@ def with_timeline(view: ReadView, job: Job, old: Job) -> Job:
         if not has_same_timeline(job, old):
             edit_ms = max(edit_ms, _last_imminent_ms(view, old, job.updated_ms))
             job = with_open_moves(view, job, old, edit_ms)
-    stored_ms = _cursor_ms(view, old)
+    stored_ms = _under_current_rules(view, old, _cursor_ms(view, old), edit_ms)
     cursor_ms = min(stored_ms, _first_undue_ms(view, old, edit_ms))
     earlier = [_relaxed(one, job) for one in _unfired_parts(old, cursor_ms, edit_ms)]
     after_ms = edit_ms
     if job.run_at_ms is not None and job.run_at_ms != old.run_at_ms:
-        _check_new_run_at(view, old, job.run_at_ms, cursor_ms, job.updated_ms)
+        _check_new_run_at(view, old, job.run_at_ms, earlier, job.updated_ms)
         after_ms = min(edit_ms, job.run_at_ms - 1)
         earlier = [one for one in earlier if not _is_run_at_of(old, one)]  # The work has moved.
     *earlier, current = _merged([*earlier, _as_schedule(job, after_ms, TIME_MS_MAX)])
@@ -52,6 +53,8 @@ def with_timeline(view: ReadView, job: Job, old: Job) -> Job:
         cursor_ms = min(cursor_ms, after_ms + 1)
     start_ms = min(one.after_ms for one in (*earlier, current))
     first_ms = timeline_of(job).ticks.next(max(cursor_ms - 1, start_ms))
+    if first_ms is not None and first_ms < stored_ms and _ran_under_old_rules(view, job, old, first_ms):
+        first_ms = timeline_of(job).ticks.next(first_ms)
     if stored_ms <= edit_ms and stored_ms != old.run_at_ms:
         first_ms = min(first_ms or stored_ms, stored_ms)  # It stays a tick, even if the zone's rules have changed.
     return replace(job, first_due_ms=first_ms)
@@ -101,6 +104,31 @@ def _cursor_ms(view: ReadView, job: Job) -> int:
     if job.stopped_ms is not None and any(map(_may_refund, islice(view.stored_runs_of_job(job.job_id), RUNS_READ_MAX))):
         return job.stopped_ms
     return TIME_MS_MAX
+
+
+def _under_current_rules(view: ReadView, job: Job, cursor_ms: int, edit_ms: int) -> int:
+    """Return the cursor or, if new time zone rules have moved its tick to before the edit, that tick."""
+    if job.run_at_ms is not None or not edit_ms < cursor_ms <= edit_ms + RULE_SHIFT_MAX_MS:
+        return cursor_ms
+    try:
+        tick_ms = timeline_of(job).ticks.counterpart(cursor_ms)
+    except InvalidSchedule:
+        return cursor_ms
+    if tick_ms > edit_ms or view.recorded_ticks(job.job_id, tick_ms) or view.skipped_until_ms(job.job_id, tick_ms):
+        return cursor_ms
+    return tick_ms
+
+
+def _ran_under_old_rules(view: ReadView, job: Job, old: Job, tick_ms: int) -> bool:
+    """Return whether a future tick is only the new time of the last one, after a change of the zone's rules."""
+    if not job.updated_ms < tick_ms <= job.updated_ms + RULE_SHIFT_MAX_MS or spec_of(job) != spec_of(old):
+        return False
+    last = next(view.tick_index().records_until(old.job_id, tick_ms), None)
+    if last is None or (job.updated_ms if last.run is None else last.run.first_release_ms) > job.updated_ms:
+        return False
+    fired_by = view.job_version(old.job_id, last.job_version)
+    is_same_schedule = fired_by is not None and spec_of(fired_by) == spec_of(job)
+    return is_same_schedule and last.due_ms < timeline_of(job).ticks.counterpart(last.due_ms) == tick_ms
 
 
 def _may_refund(run: Run) -> bool:
@@ -154,19 +182,28 @@ def _is_run_at_of(job: Job, earlier: EarlierSchedule) -> bool:
 # A new `run_at`
 
 
-def _check_new_run_at(view: ReadView, old: Job, run_at_ms: int, cursor_ms: int, now_ms: int) -> None:
-    """Raise Invalid if the time has been a tick of the job.
+def _check_new_run_at(
+    view: ReadView, old: Job, run_at_ms: int, unfired: Sequence[EarlierSchedule], now_ms: int
+) -> None:
+    """Raise Invalid if the time is or has been a tick of the job.
 
-    The tick's run may have been archived or pruned. Fire would then create it again, with the same ID.
+    A time has only one run. Two ticks would share it, and a later move would take the work of both. If the run has been
+    archived or pruned, Fire would create it again with the same ID.
     """
-    if view.skipped_until_ms(old.job_id, run_at_ms) is not None and run_at_ms != cursor_ms:
+    run = view.run(run_id_of(old.job_id, run_at_ms))
+    if run is not None and run.state is RunState.CANCELLED:
+        raise Invalid.of_field("run_at", f"the run at {instant_text(run_at_ms)} was cancelled; use another time")
+    if any(period_of(old.seed, one).has_tick(run_at_ms) for one in unfired):
+        message = f"the job still has to run its tick of {instant_text(run_at_ms)}; use another time"
+        raise Invalid.of_field("run_at", message)
+    if view.skipped_until_ms(old.job_id, run_at_ms) is not None:
         raise Invalid.of_field("run_at", f"the run at {instant_text(run_at_ms)} was already skipped; use a later time")
-    if run_at_ms <= now_ms and _may_have_fired(view, old, run_at_ms, cursor_ms, now_ms):
+    if run_at_ms <= now_ms and _may_have_fired(view, old, run_at_ms, now_ms):
         message = f"the job may already have run at {instant_text(run_at_ms)}; use a future time, or `horae job run`"
         raise Invalid.of_field("run_at", message)
 
 
-def _may_have_fired(view: ReadView, old: Job, at_ms: int, cursor_ms: int, now_ms: int) -> bool:
+def _may_have_fired(view: ReadView, old: Job, at_ms: int, now_ms: int) -> bool:
     history = view.job_history(old.job_id)
     assert history is not None
     # A version also fires ticks that are due after it is replaced. Fire reuses their runs, unless they are archived.
@@ -175,8 +212,6 @@ def _may_have_fired(view: ReadView, old: Job, at_ms: int, cursor_ms: int, now_ms
     if history.versions[0].version > 1 and at_ms <= history.from_ms + ahead_ms:
         return True  # The definitions of that time are no longer stored.
     try:
-        if any(period_of(old.seed, one).has_tick(at_ms) for one in _unfired_parts(old, cursor_ms, now_ms)):
-            return False
         for job, successor in zip_longest(history.versions, history.versions[1:]):
             until_ms = now_ms if successor is None else successor.updated_ms + ahead_ms
             if job.ticks_after_ms < at_ms <= until_ms and timeline_of(job).current.has_tick(at_ms):

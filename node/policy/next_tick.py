@@ -13,6 +13,7 @@ from msgspec.structs import asdict, replace
 
 from node.cron.schedule import RULE_SHIFT_MAX_MS, InvalidSchedule, instant_text, parse_run_at
 from node.policy.default_grace import missing_grace_s
+from node.policy.fired_ticks import calendar_rewind
 from node.policy.skipped_ranges import skipped_range
 from node.policy.timeline import timeline_of
 from statemachine.jobs.reschedule import was_deleted_early
@@ -52,6 +53,8 @@ def check_next_tick(
     try:
         check = _Check(view, job, stored_ms, now_ms, misdated)
         item = check.item(may_move=rules_agree or job.tz == "UTC")
+        if job.exclude_calendars and rules_agree and item.action == "keep" and not item.run_ids:
+            item = calendar_rewind(view, job, now_ms) or item
         if (grace_s := missing_grace_s(job, check.ticks)) is not None and view.cluster_version() >= 8:
             item = replace(item, default_grace_s=grace_s)
     except InvalidSchedule as error:
@@ -221,7 +224,9 @@ class _Check:
         pending = [record.due_ms for record in self._records if self._is_open(record)]
         if any(self.ticks.counterpart(due_ms) != due_ms for due_ms in pending):
             return self._item(action="keep")  # A run under the old rules is about to start. The next check follows it.
-        is_lost = next_ms is not None and self._is_lost_by_moving(next_ms)
+        if (hidden_ms := self._hidden_ms(next_ms)) is not None:
+            next_ms = hidden_ms
+        is_lost = next_ms is not None and (next_ms == hidden_ms or self._is_lost_by_moving(next_ms))
         if is_lost or not may_move:
             stored, expected = ("none" if at_ms is None else instant_text(at_ms) for at_ms in (stored_ms, next_ms))
             detail = f"the stored next tick is {stored}, but the schedule gives {expected}; "
@@ -230,6 +235,16 @@ class _Check:
             return self._item(action="move", next_ms=next_ms)
         firsts = [at_ms for at_ms in (next_ms, *pending) if at_ms is not None]
         return self._item(action="rewind", next_ms=min(firsts, default=None), times=self._times)
+
+    def _hidden_ms(self, next_ms: int | None) -> int | None:
+        """Return the new time of the stored tick if it has no record, and `next_ms` would pass over it.
+
+        The job was then created, edited or resumed between the two times, while the old rules still applied.
+        """
+        if self._stored_ms is None or (new_ms := self.ticks.counterpart(self._stored_ms)) >= self._stored_ms:
+            return None
+        is_recorded = any(new_ms <= self._end_ms(record) for record in self._records)
+        return None if is_recorded or (next_ms is not None and next_ms <= new_ms) else new_ms
 
     def _is_lost_by_moving(self, next_ms: int) -> bool:
         """Return whether the stored tick is the old time of `next_ms`, which is now too late to run."""

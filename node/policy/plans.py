@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from msgspec import structs
 
 from node.cron.schedule import ScheduleSpec
-from node.policy.default_grace import missing_grace_s
+from node.policy.default_grace import missing_grace_s, with_short_default_grace
 from node.policy.excluded_days import FOREVER_MS, ExcludedDays, excluded_days, next_allowed
 from node.policy.moved_ticks import MovingSpec
 from node.policy.timeline import Timeline, earlier_spec, has_jitter, spec_of, timeline_of
@@ -35,7 +35,27 @@ class Plan:
 def make_plan(view: ReadView, job: Job) -> Plan:
     """Return a stored job's plan. Raise InvalidSchedule if this build cannot evaluate it."""
     slim = structs.replace(job, target=NoopTarget(), args=b"", labels={}, notify=None)
-    return Plan(job=slim, timeline=timeline_of(job), excluded=_excluded_ticks(view, job))
+    return Plan(job=slim, timeline=calendar_timeline(view, job), excluded=_excluded_ticks(view, job))
+
+
+def calendar_timeline(view: ReadView, job: Job) -> Timeline:
+    """Return a job's timeline with the days that can shorten its jitter."""
+    timeline = timeline_of(job)
+    return timeline._replace(excluded=excluded_days_of(view, job)) if has_jitter(job) else timeline
+
+
+def planned_due_ms(view: ReadView, job: Job, tick_ms: int) -> int:
+    """Return when one tick of a job is due."""
+    return calendar_timeline(view, job).due_ms(tick_ms) if has_jitter(job) else tick_ms
+
+
+def with_grace_at(plan: Plan, now_ms: int) -> Plan:
+    """Return the plan for ticks that are fired now. The long default grace ends at `ends_at` and at an excluded day."""
+    job = plan.job
+    has_ended = job.ends_at_ms is not None and job.ends_at_ms < now_ms
+    if job.has_long_default_grace and (has_ended or (plan.excluded is not None and plan.excluded.excludes(now_ms))):
+        return replace(plan, job=with_short_default_grace(job))
+    return plan
 
 
 def _excluded_ticks(view: ReadView, job: Job) -> ExcludedDays | None:
@@ -66,7 +86,7 @@ def next_tick_to_run(view: ReadView, job: Job) -> int | None:
     if job.deleted_ms is not None:
         return None
     now_ms = view.clock_ms() or 0
-    tick_ms = view.upcoming_ms(job, timeline_of(job).due_until_ms(now_ms) if has_jitter(job) else now_ms)
+    tick_ms = view.upcoming_ms(job, calendar_timeline(view, job).due_until_ms(now_ms) if has_jitter(job) else now_ms)
     if tick_ms is None or not (job.exclude_calendars or job.moves):
         return tick_ms
     return next_allowed(timeline_of(job).ticks, _excluded_ticks(view, job), tick_ms - 1)
@@ -97,7 +117,7 @@ class PlanCache:
             return plan
         excluded = _excluded_ticks(view, plan.job)
         if plan.excluded is not excluded:
-            plan = replace(plan, excluded=excluded)
+            plan = make_plan(view, plan.job)
             self._store(plan)
         return plan
 

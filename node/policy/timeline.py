@@ -12,6 +12,7 @@ from msgspec import json
 from msgspec.structs import asdict, replace
 
 from node.cron.schedule import Schedule, ScheduleSpec, compile_schedule, stable_jitter_ms
+from node.policy.excluded_days import ExcludedDays
 from node.policy.moved_ticks import MovingSpec, compile_moving
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import EarlierSchedule, Job, TickMoves
@@ -51,13 +52,34 @@ class Timeline(NamedTuple):
     periods: tuple[Period, ...]
     ticks: Schedule
     """The ticks of all periods."""
+    excluded: ExcludedDays | None = None
+    """The days that the job excludes now. They are not part of the job, so only a plan's timeline has them (plans.py).
+
+    Without them, a tick can seem to be due later than it is. That is the safe side, because a tick has only one run.
+    """
 
     @property
     def current(self) -> Period:
         return self.periods[-1]
 
     def due_ms(self, tick_ms: int) -> int:
-        """Return when a tick is due: after the jitter of its own period, but not after a later period's first tick.
+        """Return when a tick is due. Its jitter wraps at `ends_at` and at an excluded day, as at the next tick.
+
+        If 23:30 has an offset of 70 minutes and the next day is a holiday, it is due at 23:40.
+        """
+        if not self.periods[-1].offset_ms and len(self.periods) == 1:
+            return tick_ms
+        due_ms = self.jittered_ms(tick_ms)
+        ends_ms = self.current.schedule.ends_at_ms
+        if ends_ms is not None and tick_ms <= ends_ms < due_ms:
+            due_ms = tick_ms + (due_ms - tick_ms) % (ends_ms + 1 - tick_ms)
+        excluded_ms = None if self.excluded is None else self.excluded.excluded_from(due_ms)
+        if excluded_ms is not None and tick_ms < excluded_ms:
+            due_ms = tick_ms + (due_ms - tick_ms) % (excluded_ms - tick_ms)
+        return due_ms
+
+    def jittered_ms(self, tick_ms: int) -> int:
+        """Return a tick's time after the jitter of its own period, but not after a later period's first tick.
 
         Ticks thus fall due in order. If 02:00 has an offset of 40 minutes, and the job runs every minute from 02:10 on,
         02:00 is due at 02:11.
@@ -115,7 +137,7 @@ def timeline_of(job: Job) -> Timeline:
 
 
 def _without_shared_tick(period: Period, earlier: Sequence[Period]) -> Period:
-    """Leave a tick to the first period that has it. Only a `run_at` that was set in the past can be in two."""
+    """Leave a tick to the first period that has it. Only a `run_at` that 0.7.0 set in the past can be in two."""
     overlapping = [one for one in earlier if period.after_ms < one.until_ms]
     tick_ms = period.schedule.next(period.after_ms) if overlapping else None
     if tick_ms is not None and any(one.has_tick(tick_ms) for one in overlapping):
@@ -180,5 +202,5 @@ def has_jitter(job: Job) -> bool:
 
 
 def due_ms_of(job: Job, tick_ms: int) -> int:
-    """Return when one tick of a job is due."""
+    """Return when one tick of a job is due, unless an excluded day shortens its jitter."""
     return timeline_of(job).due_ms(tick_ms) if has_jitter(job) else tick_ms

@@ -21,7 +21,7 @@ from node.cron.schedule import Schedule
 from node.policy.accounts import Account, account_ticks, held_until_ms
 from node.policy.backlogged import is_only_backlogged
 from node.policy.excluded_days import ExcludedDays
-from node.policy.plans import Plan, PlanCache
+from node.policy.plans import Plan, PlanCache, with_grace_at
 from node.policy.skipped_ranges import skip_range, without_recorded
 from node.scheduling.due_queue import (
     FIRE_RECORDS_MAX,
@@ -419,6 +419,8 @@ class Ticker:
             # A newer version may have the same next tick.
             self._pending.remove((tick.job_id, tick.version, tick.due_ms))
             return None
+        if tick.due_ms < self._past_ms - BELATED_AFTER_MS:
+            plan = with_grace_at(plan, self._past_ms)
         if _is_skipped_by_resume(plan, tick.due_ms, self.scheduling.skip_until_ms):
             account = _skip_missed(plan, tick.due_ms, self.scheduling.skip_until_ms)
         elif self._must_defer(view, plan):

@@ -6,10 +6,12 @@ from functools import partial
 from typing import Unpack
 
 from node.base.isolation import contain
+from node.cron.schedule import InvalidSchedule
 from node.interface.errors import Conflict, HoraeError, NotFound
 from node.interface.paging import Consistency, Page, PageOptions, Read
 from node.policy.calendar_warnings import calendar_ended, move_warnings
 from node.policy.edits import calendar_edit
+from node.policy.fired_ticks import calendar_rewind
 from node.policy.move_edits import has_outdated_calendars
 from node.policy.resources import CalendarRequest, calendar_of
 from node.service.core.base import BaseService, Dependencies
@@ -19,8 +21,9 @@ from node.service.core.proposer import expect_ok, in_slices, read_after_commit
 from statemachine.model.limits import CALENDARS_MAX
 from statemachine.model.records import (
     Calendar,
+    Job,
 )
-from statemachine.protocol.commands import DeleteCalendar, PutCalendar
+from statemachine.protocol.commands import DeleteCalendar, PutCalendar, PutJob, Reschedule
 from statemachine.queries.read_view import ReadView
 
 WARNINGS_MAX = 20
@@ -28,7 +31,7 @@ EDIT_TRIES_MAX = 5
 UPDATE_WAIT_S = 5.0
 """Time for which a request waits for the update of a calendar's jobs. The update then continues without it."""
 STILL_UPDATING = (
-    "The jobs that move ticks are still being updated, and each uses the earlier days until then. "
+    "The calendar's jobs are still being updated, and each uses the earlier days until then. "
     "`horae job explain` shows whether a job has the new days."
 )
 
@@ -56,7 +59,7 @@ class Calendars(BaseService):
     async def put(
         self, name: str, request: CalendarRequest, *, expected_version: int | None = None, may_repeat: bool = False
     ) -> Calendar:
-        """Create or replace a calendar. The change applies to every tick that has not fired yet.
+        """Create or replace a calendar. The change applies to every tick that is not due yet.
 
         See `is_next_version` for repeats.
         """
@@ -75,7 +78,7 @@ class Calendars(BaseService):
         return (await read_after_commit("The calendar was saved", self.get(name)))[0]
 
     async def update_jobs(self, calendar: Calendar) -> Sequence[str]:
-        """Give a saved calendar's days to the jobs that move ticks. Return warnings about the calendar and the jobs.
+        """Give a saved calendar's days to the jobs that move ticks or have fired ahead. Return any warnings.
 
         A job that is left out, even by a crash, keeps its old days until the leader's check of next ticks finds it.
         """
@@ -103,16 +106,24 @@ class Calendars(BaseService):
                 warnings.append(warning)
 
         try:
-            await in_slices(update, await self._moving_jobs(name))
+            await in_slices(update, await self._jobs_to_update(name))
         except HoraeError as error:
-            warnings.append(f"Some jobs that move ticks may still use the earlier days: {error}")
+            warnings.append(f"Some jobs may still use the earlier days: {error}")
         except Exception as error:  # No request may be waiting for it.
             contain("schedule", f"calendar {name}", error)
 
-    async def _moving_jobs(self, name: str) -> Sequence[str]:
+    async def _jobs_to_update(self, name: str) -> Sequence[str]:
         async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
             jobs = filter(None, map(view.job, view.job_index().by_calendar(name)))
-            return [job.job_id async for job in in_turns(jobs) if job.move_ticks]
+            return [job.job_id async for job in in_turns(jobs) if job.move_ticks or self._rewind(view, job)]
+
+    def _rewind(self, view: ReadView, job: Job) -> Reschedule | None:
+        now_ms = self._clock.wall_ms()
+        try:
+            item = calendar_rewind(view, job, now_ms)
+        except InvalidSchedule:  # The leader's check of next ticks reports it.
+            return None
+        return None if item is None else Reschedule(now_ms=now_ms, items=(item,))
 
     async def _update_job(self, job_id: str) -> str | None:
         """Update one job, and return a warning about it if there is one."""
@@ -123,11 +134,13 @@ class Calendars(BaseService):
                     job, now_ms = view.job(job_id), self._clock.wall_ms()
                     if job is None or job.deleted_ms is not None:
                         return None
-                    if not has_outdated_calendars(view, job):
+                    command: PutJob | Reschedule | None = self._rewind(view, job)
+                    if has_outdated_calendars(view, job):
+                        if job.quarantine is not None:
+                            break
+                        command = calendar_edit(view, job, now_ms)
+                    if command is None:
                         return next(map(str, move_warnings(view, job, now_ms)), None)
-                    if job.quarantine is not None:
-                        break
-                    command = calendar_edit(view, job, now_ms)
                 await self._proposer.propose(command)
         except HoraeError as error:
             cause = str(error)

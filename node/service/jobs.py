@@ -59,7 +59,7 @@ from node.policy.keys import is_waiting, with_current_time, with_remembered_time
 from node.policy.make_up import report_missed
 from node.policy.move_edits import with_first_moves
 from node.policy.pending_reasons import with_waiting_cause
-from node.policy.plans import excluded_days_of, next_tick_to_run
+from node.policy.plans import excluded_days_of, next_tick_to_run, planned_due_ms
 from node.policy.timeline import due_ms_of, spec_of
 from node.policy.validation import (
     admit,
@@ -852,7 +852,7 @@ def job_view(view: ReadView, job: Job) -> JobView:
             is_finished = True
         else:
             is_finished = tick_ms is None and view.first_unrecorded_ms(job.job_id) is None
-        next_ms = None if tick_ms is None else due_ms_of(job, tick_ms)
+        next_ms = None if tick_ms is None else planned_due_ms(view, job, tick_ms)
     except Exception as error:  # One broken job must not fail every list that contains it.
         contain("schedule", f"job {job.job_id}", error)
         next_ms = tick_ms = None

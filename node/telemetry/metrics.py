@@ -281,7 +281,7 @@ def _runs(view: ReadView, counters: Counters, now_ms: int) -> Iterable[Metric]:
     yield _labelled(GaugeMetricFamily, "horae_jobs_by_health", text, "health", healths)
     text = "Jobs whose stored next tick differs from their schedule and is not corrected yet, up to 10,000."
     yield GaugeMetricFamily("horae_jobs_wrong_next_tick", text, value=view.tick_index().wrong_next_ticks())
-    text = "Next ticks that were corrected, normally after a wrong time or an update of the time zone data."
+    text = "Next ticks that were corrected, normally after a wrong time, new time zone data or a changed calendar."
     yield CounterMetricFamily("horae_next_ticks_corrected", text, value=counters.next_ticks_corrected)
     dead = {team: view.dead_list.count(team) for team in counters.dead_by_team}
     text = "Dead runs that have been neither redriven nor dismissed."

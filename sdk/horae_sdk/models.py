@@ -2217,7 +2217,7 @@ class JobVersionResponse(TypedDict):
     updated_by: str | None
     """Author of this version, as in the audit log. Null if the cluster made it, or if it is unknown."""
     change: Literal["create", "edit", "pause", "reschedule", "resume", "rollback"]
-    """What made the version. `reschedule` follows a change of the clock or of time zone rules."""
+    """What made the version. `reschedule` follows a change of the clock, zone rules or a calendar."""
     restored_version: int | None
     """For a rollback, the version that it restored."""
     paused_at: str | None

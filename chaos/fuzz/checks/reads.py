@@ -114,7 +114,8 @@ def check_job_reads(model: Model, token: Token, get: Get) -> Iterator[Finding]:
     path = f"/v1/upcoming?from={rfc3339(int(start_ms))}&within=10"
     upcoming = [(one["job_id"], unix_ms(one["due_at"])) for one in get(path) if not one["run_id"]]
     for job_id, job in jobs.items():
-        if not job["max_runs"] and not job["exclude_calendars"]:
+        may_wrap = job["jitter_s"] and (job["ends_at"] or job["move_ticks"])
+        if not (job["max_runs"] or job["exclude_calendars"] or may_wrap):
             times_ms = sorted(job.ticks(start_ms - 1000 * job["jitter_s"], start_ms + 10_000 + 1000 * job["jitter_s"]))
             jitters = jitters_s(get(f"/v1/jobs/{job_id}")["hash_seed"] or job_id, job["jitter_s"], times_ms)
             due_ms = {tick: tick + round(1000 * jitter_s) for tick, jitter_s in jitters.items()}

@@ -45,7 +45,7 @@ def calendar() -> None:
 def set_calendar(name: str, days: tuple[str, ...], **options: Any) -> None:
     """Create a calendar or replace all its days.
 
-    The change applies to all ticks that have not fired yet. The command names the days that it removes. On a terminal,
+    The change applies to all ticks that are not due yet. The command names the days that it removes. On a terminal,
     it asks before it removes one that is still to come.
 
     \b

@@ -10,6 +10,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from statemachine.model.grace import BELATED_AFTER_MS, BELATED_PRIORITY
+from statemachine.model.job_spec import GRACE_DEFAULT_MIN_S
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, NEARBY_TICKS_MAX
 from statemachine.model.misfire_policy import MISSED, misfire_window_ms, reason_to_skip
 from statemachine.model.records import Job, Run, RunState, SkipReason
@@ -36,6 +37,8 @@ def is_skipped_by_resume(ctx: ApplyContext, run: Run) -> bool:
 
 def is_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Return whether the cluster was down or paused from before the tick was due until after its grace."""
+    if job.has_long_default_grace and job.ends_at_ms is not None and job.ends_at_ms < ctx.now_ms:
+        job = replace(job, misfire_grace_s=GRACE_DEFAULT_MIN_S)  # The long default must start nothing after the end.
     return _was_interrupted(ctx, run, ctx.grace_ms(job, run.first_release_ms))
 
 

@@ -10,7 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
-from node.base.clock import unix_ms
+from chaos.fuzz.api import Api
+from node.base.clock import rfc3339, unix_ms
 from node.cron import schedule, tzif, zones
 from node.cron.schedule import instant_text
 from node.leader import tick_check
@@ -299,7 +300,7 @@ def test_tick_that_ran_at_its_old_time_does_not_run_at_its_new_time(cluster: Clu
 @three_nodes
 def test_tick_whose_new_time_has_passed_is_not_lost(cluster: Cluster, use_rules: Any) -> None:
     use_rules(OLD_RULES)
-    skipping = cluster.create("skipping", schedule="5 19 * * *", tz=VANCOUVER)
+    skipping = cluster.create("skipping", schedule="5 19 * * *", tz=VANCOUVER, misfire_grace_s=60)
     running = cluster.create("running", schedule="5 19 * * *", tz=VANCOUVER, misfire_policy="run_once")
     cluster.wait_until(at(1200))
     use_rules(NEW_RULES)
@@ -311,6 +312,56 @@ def test_tick_whose_new_time_has_passed_is_not_lost(cluster: Cluster, use_rules:
     assert (cluster.ticks(running), cluster.ticks(skipping)) == ([at(300)], [at(300 + HOUR_S)])
     assert {cluster.next_ms(running), cluster.next_ms(skipping)} == {at(300 + 24 * HOUR_S)}
     assert cluster.read(lambda view: view.tick_index().wrong_next_ticks()) == 0
+
+
+@pytest.mark.parametrize(
+    ("changes", "schedule_text"),
+    [
+        (("edit", "rules"), "@every 1d"),
+        (("rules", "edit"), "@every 1d"),
+        (("edit", "rules", "edit"), "5 19 * * *"),
+        (("pause", "rules", "resume"), "5 19 * * *"),
+        (("rules", "pause", "resume"), "5 19 * * *"),
+        (("rules", "new schedule"), "5 19 * * *"),
+    ],
+    ids=str,
+)
+def test_change_between_the_new_and_the_old_time_loses_no_tick(
+    cluster: Cluster, use_rules: Any, changes: tuple[str, ...], schedule_text: str
+) -> None:
+    use_rules(OLD_RULES)
+    fields = {"schedule": schedule_text, "starts_at": "2020-07-01T19:05:00", "tz": VANCOUVER, "misfire_grace_s": 5}
+    job_id = cluster.create("digest", **fields)
+    cluster.wait_until(at(1200))
+    for number, change in enumerate(changes):
+        api, path = Api(cluster.service, "n1"), f"/v1/jobs/{job_id}"
+        if change == "rules":
+            use_rules(NEW_RULES)
+            cluster.restart("n1", tzdata="new")
+            cluster.run(4)
+        elif change in ("pause", "resume"):
+            assert cluster.wait_for(api.request("POST", f"{path}:{change}", None, {})).ok
+        else:
+            patch = {"description": f"edit {number}"} if change == "edit" else {"schedule": "0 12 * * *"}
+            assert cluster.wait_for(api.request("PATCH", path, patch, {})).ok
+    cluster.run(3)
+    cluster.wait_until(at(300 + HOUR_S))
+    runs = cluster.read(lambda view: view.runs_of_job(job_id, limit=9).items)
+    assert [run.due_ms for run in runs] in ([at(300)], [at(300 + HOUR_S)])
+    assert cluster.next_ms(job_id) > at(12 * HOUR_S)
+
+
+def test_edit_after_new_rules_does_not_repeat_the_tick_that_ran_at_its_old_time(
+    cluster: Cluster, use_rules: Any
+) -> None:
+    use_rules(NEW_RULES)
+    job_id = cluster.create("daily", schedule="1 19 * * *", tz=VANCOUVER)
+    cluster.wait_until(at(60))
+    use_rules(OLD_RULES)
+    cluster.restart("n1", tzdata="new")
+    cluster.run(4)
+    edit = Api(cluster.service, "n1").request("PATCH", f"/v1/jobs/{job_id}", {"description": "new"}, {})
+    assert cluster.wait_for(edit).body["next_run_at"] == rfc3339(at(60 + 25 * HOUR_S))
 
 
 @three_nodes

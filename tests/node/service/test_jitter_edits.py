@@ -108,7 +108,7 @@ def test_a_shorter_jitter_does_not_use_up_the_misfire_grace(
 
 
 @pytest.mark.each_value_once
-@pytest.mark.parametrize("offset_ms", [-1000, 1000, 0])
+@pytest.mark.parametrize("offset_ms", [-1000, 1000])
 @pytest.mark.parametrize("then", ["nothing", "edit", "move", "pause", "schedule"])
 def test_a_waiting_tick_runs_after_the_job_becomes_a_one_off_in_the_past(
     tmp_path: Path, offset_ms: int, then: str
@@ -139,7 +139,7 @@ def test_a_waiting_tick_runs_after_the_job_becomes_a_one_off_in_the_past(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("offset_s", [0, 30])
-@pytest.mark.parametrize("run_at_ms", [-500, 0, 2000, 2500, 5500])
+@pytest.mark.parametrize("run_at_ms", [-500, 2500, 5500])
 def test_a_resume_runs_only_the_run_at_that_lies_among_paused_ticks(
     tmp_path: Path, run_at_ms: int, offset_s: int
 ) -> None:
@@ -346,5 +346,42 @@ def test_a_plain_resume_runs_a_passed_run_at_after_an_edit(tmp_path: Path, chang
         await site.send("POST", "/v1/cluster:resume", {})
         await sleep(3)
         assert [call.due_ms for call in site.calls(job)] == [run_at_ms]
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("obstacle", ["jitter", "pause", "cluster pause"])
+def test_run_at_cannot_take_over_a_tick_that_has_yet_to_run(tmp_path: Path, obstacle: str) -> None:
+    async def scenario(site: Site) -> None:
+        job, first_ms = await create(site, 20, 12 * (obstacle == "jitter"))
+        paused = {"pause": job, "cluster pause": "/v1/cluster"}.get(obstacle)
+        if paused:
+            await site.send("POST", f"{paused}:pause")
+        await sleep_until(site, first_ms + 5500)
+        one_off = {"schedule": None, "starts_at": None}
+        problem = await site.send("PATCH", job, one_off | {"run_at": rfc3339(first_ms)}, status=422)
+        assert [error["path"] for error in problem["errors"]] == ["run_at"]
+        await site.send("PATCH", job, one_off | {"run_at": rfc3339(first_ms + 8000)})
+        if paused:
+            await site.send("POST", f"{paused}:resume", {"from": "paused_at"} if paused == job else None)
+        await sleep(20)
+        assert [call.due_ms - first_ms for call in site.calls(job)] == [0, 8000]
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_run_at_moves_back_unless_its_run_was_cancelled(tmp_path: Path, is_cancelled: bool) -> None:
+    async def scenario(site: Site) -> None:
+        at_ms = site.now_ms() + 4000
+        job = await site.create("a", run_at=rfc3339(at_ms))
+        await sleep(1)
+        [run] = (await site.send("GET", f"{job}/runs"))["items"]
+        if is_cancelled:
+            await site.send("POST", f"/v1/runs/{run['run_id']}:cancel")
+        await site.send("PATCH", job, {"run_at": rfc3339(at_ms + 6000)})
+        await site.send("PATCH", job, {"run_at": rfc3339(at_ms)}, status=422 if is_cancelled else 200)
+        await sleep(12)
+        assert [call.due_ms - at_ms for call in site.calls(job)] == [6000 * is_cancelled]
 
     play(tmp_path, scenario)

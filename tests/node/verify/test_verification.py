@@ -265,7 +265,7 @@ def test_a_refused_tick_is_not_retrying_while_its_job_is_paused(
 @three_nodes
 def test_misfire_policies_after_an_outage_of_days(cluster: Cluster, small_pages: None) -> None:
     ran = {"skip": 0, "run_once": 1, "catch_up": 8}
-    jobs = {policy: cluster.create(policy, schedule="@every 6h", misfire_policy=policy) for policy in ran}
+    jobs = {one: cluster.create(one, schedule="@every 6h", misfire_policy=one, misfire_grace_s=60) for one in ran}
     cluster.outage(2 * DAY_S)
     for policy, job_id in jobs.items():
         assert cluster.verify(job_id=job_id) == +Counter(

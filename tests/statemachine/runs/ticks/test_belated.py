@@ -4,7 +4,7 @@ import pytest
 
 from statemachine.protocol import commands as c
 from tests.support.statemachine.tasks import task
-from tests.support.statemachine.ticking import Cluster
+from tests.support.statemachine.ticking import Cluster, ms
 
 LONG_DEFAULT = {"misfire_grace_s": 7200, "has_long_default_grace": True}
 
@@ -41,3 +41,12 @@ def test_the_leader_adds_the_default_to_a_job_of_version_7(driver):
     with driver.read_view() as view:
         job = view.job("A")
     assert (job.version, job.misfire_grace_s, job.own_grace_s) == (1, 900, None)
+
+
+@pytest.mark.parametrize(("end_s", "started"), [(99, []), (100, [[1]])])
+def test_the_long_default_starts_nothing_after_the_end(driver, end_s, started):
+    cluster = Cluster(driver, **LONG_DEFAULT, ends_at_ms=ms(end_s))
+    cluster.fire_last(1)
+    cluster.stop_for(100)
+    cluster.held()
+    assert cluster.drain() == started
