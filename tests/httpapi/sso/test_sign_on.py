@@ -103,14 +103,16 @@ async def test_groups_become_roles_and_the_audit_log_names_the_person(
     await sign_in(api, provider)
     for team, status in (("billing", 201), ("search", 403), ("other", 403)):
         assert (await api.post("/v1/jobs", json=JOB | {"team": team}, headers=own_page(api))).status == status
+    await send(api, "GET", "/v1/whoami")  # The denials are recorded after their responses.
     entries = [(one.verb, one.caller, one.caller_id) for one in (await backend.service.audit.list()).items]
-    verbs = ("create_job", "sign_in", "sign_in")
+    verbs = ("deny_request", "deny_request", "create_job", "sign_in", "sign_in")
     assert entries == [(verb, "sso:alice@example.com", alice["caller_id"]) for verb in verbs]
 
 
-async def test_person_without_a_role_gets_no_session(api: TestClient, provider: RunningProvider) -> None:
+async def test_person_without_a_role_gets_no_session(api: TestClient, provider: RunningProvider, caplog) -> None:
     response = await sign_in(api, provider, "mallory")
     assert (response.status, list(response.cookies)) == (403, [])
+    assert "denied GET /v1/login/callback" in caplog.text
 
 
 async def test_session_ends_by_logout_revocation_and_expiry(

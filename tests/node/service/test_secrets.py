@@ -5,6 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec import structs
 
 from node.base.encryption import DecryptionError, SecretCipher
 from node.base.keyring import Keyring, KeyStore
@@ -54,9 +55,12 @@ async def test_saving_the_same_value_changes_nothing(node: LiveNode) -> None:
 def put_at_versions(node: LiveNode, monkeypatch: pytest.MonkeyPatch, version: Callable[[], int]) -> None:
     """Make each try of a put expect `version()`, as if the secret had changed since the try read it."""
     build = node.service.secrets._put_command
-    monkeypatch.setattr(
-        node.service.secrets, "_put_command", lambda team, name, _, value: build(team, name, version(), value)
-    )
+
+    def outdated(secret, _, value):
+        seen = version()
+        return build(structs.replace(secret, version=seen + 1), seen, value)
+
+    monkeypatch.setattr(node.service.secrets, "_put_command", outdated)
 
 
 async def test_value_is_encrypted_again_after_a_version_conflict(
