@@ -56,6 +56,8 @@ def differences(old: Any, new: Any, place: str) -> Iterator[str]:
             yield from differences(old_item, new_item, f"{place}[{index}]")
     elif isinstance(old, str) and place.endswith(".notify.url") and new == masked_webhook(old):
         pass  # The placeholder has a fingerprint of the whole URL.
+    elif place.endswith(".misfire_grace_s") and (old, new) == (60, None):
+        pass  # Releases before 0.8.0 showed the default.
     elif old != new:
         yield f"{place}: was {old!r:.200}, is {new!r:.200}"
 
