@@ -17,7 +17,7 @@ from tests.support.manual import checked_out
 from tests.support.paths import ROOT
 from tests.support.upgrade.load import check_cluster, under_load, waiting_runs
 
-GRACE_S = 90
+GRACE_S = 60
 """The shortest default. Unlike a conversion, a rolling upgrade does not extend a job's grace."""
 
 
