@@ -16,12 +16,12 @@ from node.base.context import NodeContext, NodePart
 from node.base.encryption import DataKey, DecryptionError, MissingKey, SecretCipher
 from node.base.proposals import commit
 from node.interface.placeholders import PLACEHOLDER, masked_error, masked_webhook
-from node.policy.sealing import SEALING_VERSION, DataKeys, data_key_name, new_data_key, plain_credentials, sealed_record
+from node.policy.sealing import DataKeys, data_key_name, new_data_key, plain_credentials, sealed_record
 from node.session.key_check import uses_removed_key
 from raftlog.base.config import COMMAND_BYTES_MAX
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Role
-from statemachine.access.sealing import StoredRow
+from statemachine.access.sealing import SEALING_VERSION, StoredRow
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, DATA_KEY_TEAM, SEALED_ROWS_MAX
 from statemachine.model.records import NotificationFailure, SealingPass

@@ -25,9 +25,6 @@ from statemachine.queries.read_view import ReadView
 
 DIGEST_BYTES = 16
 """The size of a request digest that is not sealed."""
-SEALING_VERSION = 8
-"""The cluster version from which credentials are sealed."""
-
 type Ciphertexts = Mapping[tuple[Keys, str], Sealed]
 """Sealed texts by their place and their plain text."""
 

@@ -13,7 +13,10 @@ from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import SEPARATOR
 from statemachine.store.shelves import encoded_job, job_key, live_ids_from
 from statemachine.store.tables import TableReader
+from statemachine.store.version_history import read_history
 
+SEALING_VERSION = 8
+"""The cluster version from which credentials are sealed."""
 SEALING_KEY = b"sealing"
 """The key of the SealingPass in `meta`."""
 _DECODERS: Mapping[SealedTable, Callable[[bytes], Any]] = {
@@ -72,6 +75,9 @@ class SealingScan(TableReader):
     """The reads of the scan for plain credentials."""
 
     def place(self) -> SealingPass:
+        """Return where the scan continues. A cluster that was founded with sealing has nothing to scan."""
+        if min(read_history(self._transaction, self._tables), default=(0, 0))[0] >= SEALING_VERSION:
+            return SealingPass(table=None)
         return self._transaction.read(SEALING_KEY, self._tables.meta, _decode_pass) or SealingPass()
 
     def rows_after(self, table: SealedTable, after: bytes) -> Iterator[StoredRow]:

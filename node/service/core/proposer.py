@@ -29,7 +29,6 @@ from node.interface.errors import (
     UpgradeRequired,
 )
 from node.interface.shared_limit import TENANT, SharedLimit
-from node.policy.sealing import SEALING_VERSION
 from node.service.core.sealer import COMMANDS_WITH_CREDENTIALS, Found, Sealer, find_credentials
 from node.session.clock_skew import TRUSTED_MS
 from node.session.quorum_probe import QuorumProbe
@@ -38,6 +37,7 @@ from raftlog.base.config import COMMAND_BYTES_MAX
 from raftlog.base.interface import Lane, Log
 from statemachine.access.audit_actions import STARTED
 from statemachine.access.grants import denied_field
+from statemachine.access.sealing import SEALING_VERSION
 from statemachine.cluster.upgrades import newest_versions
 from statemachine.model.cluster_version import newest_feature
 from statemachine.model.limits import NAME_LENGTH_MAX, WORD_LENGTH_MAX

@@ -9,7 +9,6 @@ from node.base.keyring import KeyStore
 from node.interface.errors import Unavailable
 from node.interface.placeholders import Credential
 from node.policy.sealing import (
-    SEALING_VERSION,
     DataKeys,
     data_key_name,
     new_data_key,
@@ -20,6 +19,7 @@ from node.policy.sealing import (
 from node.service.core.paging import in_turns
 from node.service.core.reads import Reads
 from node.session.key_check import uses_removed_key
+from statemachine.access.sealing import SEALING_VERSION
 from statemachine.model.limits import DATA_KEY_TEAM
 from statemachine.model.records import IdempotencyEntry, Job, Team
 from statemachine.protocol.commands import AddDataKey, Command, CreateJobs, PutJob, PutTeam, RegisterRelease

@@ -12,7 +12,7 @@ from statemachine.model.records import AttemptOutcome, Sealed, SealingPass, Secr
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode
 from statemachine.store.keys import run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, set_version, tick
 from tests.support.statemachine.runs import finish, run_now, set_team
 
 DUE_MS = NOW_MS + 1000
@@ -67,6 +67,16 @@ def sealed_row(row: StoredRow) -> c.SealedRow:
     return c.SealedRow(table=row.table, key=row.key, value=value, expected_digest=sha256(row.value).digest())
 
 
+def upgrade(driver: Driver) -> None:
+    set_version(driver.machine, 7)
+    set_version(driver.machine, 8)
+
+
+def test_a_cluster_that_was_founded_with_sealing_is_not_scanned(driver: Driver) -> None:
+    with driver.read_view() as view:
+        assert view.sealing_scan().place().table is None
+
+
 def test_the_scan_continues_after_a_row_and_into_the_next_tables(owned: Driver) -> None:
     set_team(owned)
     for job_id, version in (("A", 1), ("B", 1), ("B", 2)):
@@ -76,6 +86,7 @@ def test_the_scan_continues_after_a_row_and_into_the_next_tables(owned: Driver) 
 
 
 def test_only_unchanged_rows_are_replaced_and_jobs_keep_their_versions(owned: Driver) -> None:
+    upgrade(owned)
     set_team(owned)
     for job_id, version in (("A", 1), ("A", 2), ("B", 1), ("C", 1)):
         owned.put(job_id, version=version)
@@ -97,6 +108,7 @@ def test_a_later_command_of_the_entry_sees_the_sealed_job(owned: Driver) -> None
 
 
 def test_an_undecodable_row_changes_nothing(driver: Driver) -> None:
+    upgrade(driver)
     row = c.SealedRow(table="jobs", key=b"A", value=b"junk", expected_digest=b"")
     assert driver.apply(c.SealRows(now_ms=NOW_MS, rows=(row,), place=SealingPass(table=None))).reply.code == "malformed"
     with driver.read_view() as view:
