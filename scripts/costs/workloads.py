@@ -29,6 +29,8 @@ Json = dict[str, Any]
 URL = "https://shop.example/callbacks"
 READY_S = 10
 """Virtual time by which the cluster has a leader, sessions and buckets."""
+ARCHIVED_S = 60
+"""Virtual time by which the runs are archived. That follows the cluster clock, which an idle log advances in steps."""
 CONNECTIONS = 32
 FIRST_TICK_S = EPOCH_MS // 1000 + 16
 SPARSE_MINUTES = 144
@@ -60,7 +62,7 @@ def burst_run(cluster: Cluster) -> Cost:
     ]
     _create_in_batches(cluster, jobs)
     with metered(cluster, len(jobs)) as cost:
-        cluster.run_until(52)
+        cluster.run_until(ARCHIVED_S)
     _assert_archived(cluster, len(jobs))
     return cost
 
@@ -72,7 +74,7 @@ def sparse_run(cluster: Cluster) -> Cost:
     """
     runs = cluster.nodes[0].read(lambda view: len(list(view.due_until(FIRST_TICK_S * 1000))))
     with metered(cluster, runs) as cost:
-        cluster.run_until(52)
+        cluster.run_until(ARCHIVED_S)
     _assert_archived(cluster, runs)
     return cost
 
@@ -104,7 +106,7 @@ def one_off(cluster: Cluster) -> Cost:
     ]
     with metered(cluster, len(jobs)) as cost:
         _create_singly(cluster, jobs)
-        cluster.run_until(50)
+        cluster.run_until(ARCHIVED_S)
     assert cluster.nodes[0].read(lambda view: not list(view.jobs())), "the jobs were not deleted"
     _assert_archived(cluster, len(jobs))
     return cost
