@@ -36,11 +36,11 @@ from chaos.history.queries import (
 from chaos.history.windows import CLOCK_ERROR_MAX_S
 from node.base.clock import unix_ms
 from node.interface.placeholders import PARTS, with_placeholders
-from statemachine.model.job_spec import JobRequest
+from statemachine.model.job_spec import GRACE_DEFAULT_MAX_S, GRACE_DEFAULT_MIN_S, JobRequest
 from statemachine.model.records import FINAL_STATES, Job, Run, RunState
 from statemachine.model.targets import HttpTarget
 
-_DEFAULTED = ("tz", "timeout_s", "misfire_policy", "misfire_grace_s", "interval_mode")
+_DEFAULTED = ("tz", "timeout_s", "misfire_policy", "interval_mode")
 """Fields that the server chooses when the request omits them."""
 
 
@@ -83,6 +83,8 @@ def _differences(job: Job | Definition, definition: JobRequest) -> list[str]:
     }
     if isinstance(definition.target, HttpTarget) and definition.target.no_retry_codes is None:
         expected["target"] = msgspec.structs.replace(definition.target, no_retry_codes="410")  # the documented default
+    if definition.misfire_grace_s is None:  # "The default grace is ... from 60 s to two hours"
+        expected["misfire_grace_s"] = min(max(job.misfire_grace_s, GRACE_DEFAULT_MIN_S), GRACE_DEFAULT_MAX_S)
     for name in ("run_at", "starts_at", "ends_at"):
         expected[f"{name}_ms"] = expected[name] and unix_ms(expected[name])
     return [
