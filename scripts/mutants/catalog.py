@@ -289,7 +289,7 @@ MUTANTS: dict[str, Mutant] = {
     "moved-run-overlaps": Mutant(
         "statemachine.runs.ticks.creation:has_earlier_run", "earlier is not None", "False", FUZZ
     ),
-    "unchanged-put-is-written": Mutant("node.service.jobs:Jobs.plan", "is_same_definition(job, stored)", "False", FUZZ),
+    "unchanged-put-is-written": Mutant("node.service.jobs:Jobs.plan", "self._is_unchanged(job, opened)", "False", FUZZ),
     # Job history
     "history-loses-author": Mutant("statemachine.jobs.update:_next_version", "ctx.caller", "None", FUZZ),
     "rollback-undoes-every-edit": Mutant("node.interface.edits:find_pair", "edits[-1]", "edits[0]", FUZZ),
@@ -631,7 +631,7 @@ MUTANTS: dict[str, Mutant] = {
     "group-starts-late-claims": Mutant(
         "statemachine.dispatch.groups:take_turn", "+ window_ms", "+ 60_000", GROUP_PAUSES
     ),
-    "group-pause-ignored": Mutant("statemachine.model.groups:Group.is_open", "not self.paused and ", "", GROUPS),
+    "group-pause-ignored": Mutant("statemachine.model.groups:Group.is_open", " and not self.paused", "", GROUPS),
     "group-token-per-run": Mutant("statemachine.runs.lifecycle:next_token", "run.turn is None", "True", GROUPS),
     "group-blocks-others": Mutant(
         "statemachine.dispatch.groups:offer_runs",

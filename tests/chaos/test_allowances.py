@@ -20,7 +20,7 @@ SOURCES = (
     "chaos/fuzz/model.py",
 )
 TOLERATE_NOTHING = {
-    *("DAY_MS", "MINUTE_MS", "STEPS_PER_S"),  # units
+    *("DAY_MS", "MINUTE_MS", "STEPS_PER_S", "ZONE_STEP_MS"),  # units
     *("NAME_TAKEN", "NOT_FOUND", "_LEASED", "KEEP_DAYS_DEFAULT"),  # codes and defaults
     *("CONFIGURATIONS_MAX", "CHANGE_MINUTES_MAX", "TICK_GAP_MAX_MS"),  # bounds of a search
     *("REFUSED", "LOST", "KEYS", "POLLS_MAX", "PREVIEW_TICKS", "WARM_UP_S"),  # parameters of a workload

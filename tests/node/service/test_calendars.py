@@ -188,7 +188,7 @@ def test_plan_is_cached_until_a_calendar_changes() -> None:
                 name="a",
                 team="t",
                 target=NoopTarget(),
-                expressions=("@every 1h",),
+                expressions=("@every 1m",),
                 exclude_calendars=("x", "gone"),
                 created_ms=0,
                 updated_ms=0,
