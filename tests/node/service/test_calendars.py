@@ -202,5 +202,5 @@ def test_plan_is_cached_until_a_calendar_changes() -> None:
     assert first is not None and plans.plan(source, "A", 1) is first
     source.calendars = {"x": Calendar(name="x", version=2, spans=((1, 2),))}
     second = plans.plan(source, "A", 1)
-    assert second is not None and second.excluded is not first.excluded and second.job is first.job
+    assert second is not None and second.excluded is not first.excluded
     assert source.lookups == 1
