@@ -24,7 +24,7 @@ NODE_POSITIONS = (
 )
 PLACEHOLDERS = (
     "Warning: these credentials were exported as placeholders. Applying them keeps the stored values. To create the "
-    "jobs elsewhere, store each with `horae secret set NAME`, and write ${secret:NAME} instead."
+    "jobs elsewhere, replace each placeholder with its value, which Horae cannot show."
 )
 LEFT_BEHIND = (
     "Warning: the jobs that this export creates will not do the work below. Let it end here, or start it there with "

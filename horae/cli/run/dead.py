@@ -174,7 +174,8 @@ def redrive(
     show(done, output, _redriven)
     if done["left_out"]:
         lost = plural(done["left_out"], "lost at_most_once run")
-        click.echo(f"{lost} may have done the work. Check the target, then run `horae run redrive RUN_ID`.", err=True)
+        advice = "Find the ID with `horae run list --state dead`, check the target, and run `horae run redrive RUN_ID`."
+        click.echo(f"{lost} may have done the work. {advice}", err=True)
     if done["refused"]:
         raise CommandFailed("Some runs were not redriven. Run `horae run redrive RUN_ID` to see the reason.")
 

@@ -108,7 +108,10 @@ def found_restored(
     _configure(directory, address)
     node = LocalNode(directory.save())
     if directory.read(TOKEN) is None:
-        _warn(f"{saved} has no {TOKEN}; use an old admin token, or get one with `horae token bootstrap`")
+        _warn(
+            f"{saved} has no {TOKEN}, so no CLI context was created; run `horae context set` with an old admin token, "
+            "or with one from `horae token bootstrap`"
+        )
     else:
         _save_context(context, directory, node, cluster_id="")
         _suggest_context(context)
