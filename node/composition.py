@@ -220,4 +220,5 @@ def compose(
             executors_down=runtime.reaper.unavailable,
         ),
     )
+    runtime.add_shutdown_step(service.audit.denials.flush)
     return Node(runtime=runtime, service=service, skews=skews)

@@ -66,6 +66,11 @@ class Denials:
         if source.requests <= ENTRIES_MAX:
             self._write(caller, operation, source.code, reason)
 
+    async def flush(self) -> None:
+        """Record the counts of the current period, which a node that stops would lose."""
+        self._end_period()
+        await self._tasks.wait_idle()
+
     def _source_at(self, address: str) -> _Source:
         if address not in self._addresses and len(self._addresses) >= ADDRESSES_MAX:
             address = OTHER_ADDRESSES

@@ -96,3 +96,11 @@ async def test_a_flood_of_denials_is_counted(api, backend, caplog, monkeypatch):
         ("192.0.2.1", "GET /v1/jobs"),
     ]
     assert (len(warnings(caplog)), len(period_ends)) == (8, 1)
+
+
+async def test_a_flush_records_the_count_before_the_period_ends(api, backend, monkeypatch):
+    monkeypatch.setattr(denials, "ENTRIES_MAX", 1)
+    for _ in range(4):
+        await api.get("/v1/jobs", headers=WRONG)
+    await backend.service.audit.denials.flush()
+    assert await records(api, backend, "about") == [("GET /v1/jobs",), ("3 more requests",)]
