@@ -17,7 +17,11 @@ class ApiProbe:
 
     def __init__(self, peers: Peers, addresses: Callable[[], Mapping[str, str]]) -> None:
         self._peers, self._addresses = peers, addresses
-        self.findings: list[Finding] = []
+        self._results: dict[str, Finding | None] = {}
+
+    @property
+    def findings(self) -> list[Finding]:
+        return [finding for finding in self._results.values() if finding is not None]
 
     async def run(self) -> None:
         while True:
@@ -28,7 +32,12 @@ class ApiProbe:
         """Call every other member once, and update `findings`."""
         others = dict(self._addresses())
         own = others.pop(self._peers.node, None)
-        self.findings = list(filter(None, await asyncio.gather(*(self._call(*one, own) for one in others.items()))))
+        self._results = {node: self._results.get(node) for node in others}
+
+        async def update(node: str) -> None:  # A member that hangs must not keep another's outdated finding alive.
+            self._results[node] = await self._call(node, others[node], own)
+
+        await asyncio.gather(*map(update, others))
 
     async def _call(self, node: str, address: str, own: str | None) -> Finding | None:
         failed = f"Node {self._peers.node} cannot call the API of {node} at {address}"

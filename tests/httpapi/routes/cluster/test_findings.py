@@ -1,5 +1,7 @@
 """Each fault gives its finding, and a team sees nothing of other teams or of the installation."""
 
+import asyncio
+import socket
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, get_args
@@ -27,6 +29,7 @@ from statemachine.model.timekeeping import ClockJump
 from statemachine.model.workers import WorkerTotals
 from tests.support.httpapi.backend import JOB, Backend
 from tests.support.httpapi.fixtures import send, serve
+from tests.support.node.remote_workers import eventually
 from tests.support.paths import ROOT
 
 PATH = "/v1/cluster/findings"
@@ -154,6 +157,20 @@ async def test_api_addresses_are_probed(api: TestClient) -> None:
     addresses = dict.fromkeys(("n1", "n2"), addresses["n2"])
     await probe.probe()
     assert brief(probe.findings) == "warning api_unreachable n2"
+
+
+async def test_a_member_that_hangs_does_not_keep_the_finding_about_another(api: TestClient) -> None:
+    addresses = {"n2": "127.0.0.1:1"}
+    probe = ApiProbe(Peers("n1"), lambda: addresses)
+    await probe.probe()
+    assert brief(probe.findings) == "warning api_unreachable n2"
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        addresses = {"n2": f"127.0.0.1:{api.port}", "n3": f"127.0.0.1:{silent.getsockname()[1]}"}
+        probing = asyncio.create_task(probe.probe())
+        await eventually(lambda: not probe.findings)
+        assert not probing.done()
+    await probing
+    assert brief(probe.findings) == "warning api_unreachable n3"
 
 
 @pytest.mark.slow
