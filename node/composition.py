@@ -11,7 +11,7 @@ from node.archive.folder import ArchiveFolder
 from node.archive.peers import ArchivePeers, Transport
 from node.archive.store import ArchiveStore
 from node.base.clock import Clock
-from node.base.config import NodeConfig
+from node.base.config import RUNS_KEEP_DAYS_DEFAULT, NodeConfig
 from node.base.context import NodeContext
 from node.base.encryption import SecretCipher
 from node.base.right_of_way import RightOfWay
@@ -170,6 +170,10 @@ def compose(
     for loop in (archive.archiver.archive_forever, archive.archiver.maintain_forever, archive.replica.run):
         runtime.add_loop("archive", loop)
     history = RunHistory(shared, keep_days=config.runs_keep_days)
+    if config.runs_keep_days != RUNS_KEEP_DAYS_DEFAULT:
+        runtime.conditions.settings["--keep-days"] = f"{config.runs_keep_days:g}"
+    if allow_link_local:
+        runtime.conditions.settings["--allow-link-local"] = "set"
     if deps.backups is not None:
         runtime.add_loop("backup", ScheduledBackups(shared, deps.backups).run)
     logs, cipher, jobs = deps.logs, SecretCipher(config.keys), Jobs(shared, history=history)

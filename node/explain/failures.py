@@ -15,7 +15,9 @@ from node.base.clock import instant
 from node.explain.evidence import Evidence, duration, sentence
 from node.explain.interruptions import interruptions_between
 from node.interface.explanations import Finding, FindingCode
+from node.interface.placeholders import path_of
 from statemachine.model.job_spec import TIMEOUT_S_MAX
+from statemachine.model.limits import DATA_KEY_TEAM
 from statemachine.model.records import NOT_RETRYABLE, UNAVAILABLE, Attempt, AttemptOutcome, Job, Run
 from statemachine.store.ready_queue import target_name
 
@@ -213,6 +215,14 @@ def missing_requirements(evidence: Evidence) -> Iterator[Finding]:
             message=f"The target refers to secrets that team {job.team} does not have: {', '.join(missing)}.",
             remedy="Create them.",
             commands=[f"horae secret set {name} --team {job.team}" for name in missing],
+        )
+    lost = (one for one in job.sealed if evidence.view.secret(DATA_KEY_TEAM, one.data_key) is None)
+    if paths := [path_of(one.keys) for one in lost]:
+        yield Finding(
+            code="missing_secret",
+            severity="error",
+            message=f"The cluster was restored without the key to the credentials in {', '.join(paths)}.",
+            remedy="Save the job with their values again.",
         )
     if denial := evidence.view.missing_grant(job):
         yield Finding(

@@ -117,6 +117,18 @@ async def test_target_and_webhook_get_the_values(node: LiveNode, receiver: Recei
     assert_no_leak(node)
 
 
+async def test_explain_names_the_credentials_that_a_restore_gave_up(node: LiveNode, receiver: Receiver) -> None:
+    job_id = (await node.service.jobs.create(receiver.job())).job_id
+    assert "missing_secret" not in str(await node.service.explanations.explain(job_id))
+    with node.read_view() as view:
+        data_keys = list(view.secrets_and_data_keys(None, None))
+    with node.log.environment.begin(write=True) as transaction:
+        node.log.machine.forget_secrets(transaction, data_keys)
+    found, _ = await node.service.explanations.explain(job_id)
+    [message] = [one.message for one in found.findings if one.code == "missing_secret"]
+    assert "target.headers.Authorization" in message and "target.signing_secret" in message
+
+
 async def test_a_batch_is_sealed_and_takes_none_of_the_secrets(node: LiveNode, receiver: Receiver) -> None:
     jobs = node.service.jobs
     requests = [receiver.job(f"hunter{number}", name=f"j{number}") for number in range(SECRETS_TEAM_MAX + 1)]

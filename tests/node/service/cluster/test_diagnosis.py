@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterator, Sequence
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ from node.session.conditions import REPORT_KEPT_S, REPORT_WHILE_STARTING_S
 from raftlog.base.interface import NOTES
 from statemachine.model.job_spec import JobRequest, Notify
 from statemachine.model.targets import HttpTarget
+from tests.support.node.fixtures import CONFIG, open_node
 from tests.support.node.memory_cluster import MemoryCluster
 
 pytestmark = pytest.mark.slow
@@ -135,3 +137,8 @@ def test_late_starts_after_an_outage_are_its_consequence(cluster: MemoryCluster,
     assert agreed(cluster, 8) == {("outage", None), ("started_late", None)}
     outage, late = cluster.wait_for(cluster.nodes["n1"].node.service.diagnosis.get()).findings
     assert cause in outage.message and late.caused_by == outage.key
+
+
+async def test_a_node_reports_a_retention_that_is_not_the_default(tmp_path: Path) -> None:
+    async with open_node(tmp_path, replace(CONFIG, runs_keep_days=400)) as node:
+        assert node.node.runtime.conditions.settings == {"--keep-days": "400"}
