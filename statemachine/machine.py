@@ -429,8 +429,6 @@ def _execute(ctx: ApplyContext, command: c.Command) -> bytes:
 
 def _maintain(ctx: ApplyContext, step: Step) -> None:
     step(ctx)
-    if ctx.new_walks:
-        step_new_walks(ctx)
     promote_freed(ctx)
 
 

@@ -14,7 +14,7 @@ from statemachine.protocol.commands import (
 )
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import bucket_of, run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, fire, open_session, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, fire, open_session, set_version, tick
 from tests.support.statemachine.runs import SECOND, claims, finish, manual, run_now
 
 
@@ -189,6 +189,7 @@ def test_claims_per_apply_are_bounded(driver: Driver) -> None:
 
 @pytest.mark.slow
 def test_skips_of_a_deleted_job_per_apply_are_bounded(driver: Driver) -> None:
+    set_version(driver.machine, 7)  # Later, the delete's walk skips the first runs before the dispatcher meets them.
     driver.put("A")
     total = DISPATCH_MAX + 10
     for first in range(0, total, 500):

@@ -15,7 +15,7 @@ from statemachine.protocol import commands as c
 from statemachine.runs import scopes
 from statemachine.store.keys import run_id_of
 from tests.support.marks import long_cases, slow_cases
-from tests.support.statemachine.driver import Driver, fire, put_job, skipped, tick
+from tests.support.statemachine.driver import Driver, fire, put_job, set_version, skipped, tick
 from tests.support.statemachine.tasks import task
 from tests.support.statemachine.ticking import GRACE_S, Cluster, ms, one_by_one, second_of
 from tests.support.statemachine.workers import open_worker, renew_workers, worker_token
@@ -94,6 +94,8 @@ OBSTACLES = {
 }
 every_obstacle = pytest.mark.parametrize("name", OBSTACLES)
 USUAL = ("node down", "no task worker", "destination down")
+with_and_without_walks = pytest.mark.parametrize("version", [7, 8])
+"""At cluster version 7, an edit leaves the waiting runs as they are, as does a walk that has yet to reach them."""
 usual_obstacles_first = pytest.mark.parametrize("name", [*USUAL, *slow_cases(*sorted(OBSTACLES.keys() - USUAL))])
 
 
@@ -278,7 +280,9 @@ def test_a_new_grace_counts_from_the_edit(driver: Driver, name: str, grace_s: in
     assert sorted(chain(*clear(cluster, name))) == started
 
 
-def test_a_new_grace_counts_from_the_edit_if_a_tick_is_fired_in_the_same_apply(driver: Driver) -> None:
+@with_and_without_walks
+def test_a_new_grace_counts_from_the_edit_if_a_tick_is_fired_in_the_same_apply(driver: Driver, version: int) -> None:
+    set_version(driver.machine, version)
     cluster = obstructed(driver, "node down", every_s=4, misfire_grace_s=600)
     cluster.wait(7)
     times = {"now_ms": ms(8), "updated_ms": ms(8), "first_due_ms": ms(8)}
@@ -307,7 +311,9 @@ def test_using_the_previous_success_or_not_does_not_extend_the_grace(driver: Dri
 
 @usual_obstacles_first
 @pytest.mark.parametrize("overlap", ["skip", "queue_one"])
-def test_a_run_gives_way_before_it_has_adopted_an_edit(driver: Driver, name: str, overlap: str) -> None:
+@with_and_without_walks
+def test_a_run_gives_way_before_it_has_adopted_an_edit(driver: Driver, name: str, overlap: str, version: int) -> None:
+    set_version(driver.machine, version)
     cluster = obstructed(driver, name, every_s=4, overlap_policy=overlap)
     cluster.wait(7)
     times = {"now_ms": ms(8), "updated_ms": ms(8), "first_due_ms": ms(8)}
