@@ -57,7 +57,7 @@ HOME=FOLDER
 PATH=/bin:/usr/bin:/opt/bin
 0 0 * * * daemon PROBE case7%${secret:name}
 SHELL=/bin/bash
-0 0 * * * daemon secret=abc; PROBE case8 ${secret:1} {a,b}
+0 0 * * * daemon read secret <<<abc; PROBE case8 ${secret:1} {a,b}
 SHELL=PROBE
 	0	0 * * *	daemon	case9  a\%b \\ \\\% \n \\\\ "é"TRAILING
 0 0 * * * daemon case10 \\%input
