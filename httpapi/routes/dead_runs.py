@@ -122,8 +122,9 @@ async def list_dead(
 async def redrive_many(api: Scheduler, body: RedriveManyBody, _key: IdempotencyKey) -> web.Response:
     """Redrive the dead runs of a team, a job, a group, an application or a task.
 
-    Handles up to 1,000 runs, newest first, and ignores dismissed runs. A lost `at_most_once` run may have done its
-    work, so it stays dead and counts as `left_out`. To continue, send the response's `next_cursor` as `cursor`. With
+    Handles up to 1,000 runs, newest first, and ignores dismissed runs. A lost or timed-out `at_most_once` run may
+    have done its work, so it stays dead and counts as `left_out`.
+    To continue, send the response's `next_cursor` as `cursor`. With
     `as_of`, the request is safe to retry.
     """
     as_of = STAMP_MAX if body.as_of is None else _checked(body.as_of)

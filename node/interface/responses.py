@@ -107,7 +107,7 @@ class RedrivenResponse(ResponseBody, frozen=True, kw_only=True):
     remaining: Annotated[bool, doc("True if more dead runs remain.")]
     next_cursor: NextCursor
     left_out: Annotated[
-        Count, doc("Lost `at_most_once` runs. They may have done their work, so redrive them by ID after a check.")
+        Count, doc("Lost or timed-out `at_most_once` runs, which may have done their work. Redrive them by ID.")
     ]
 
 

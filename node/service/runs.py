@@ -384,5 +384,5 @@ def _is_lost_at_most_once(run: Run) -> bool:
     if run.delivery != "at_most_once":
         return False
     if run.attempts and run.attempts[-1].attempt == run.attempt:
-        return run.attempts[-1].outcome is AttemptOutcome.LOST
+        return run.attempts[-1].outcome in (AttemptOutcome.LOST, AttemptOutcome.TIMED_OUT)
     return run.started_ms is not None

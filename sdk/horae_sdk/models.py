@@ -2664,7 +2664,7 @@ class RedrivenResponse(TypedDict):
     next_cursor: str | None
     """Cursor for the next page, or null on the last page."""
     left_out: int
-    """Lost `at_most_once` runs. They may have done their work, so redrive them by ID after a check."""
+    """Lost or timed-out `at_most_once` runs, which may have done their work. Redrive them by ID."""
 
 
 class TaskDeclaration(TypedDict):

@@ -131,7 +131,7 @@ def test_confirmation_counts_the_lost_runs(site: Guarded) -> None:
     screen.press("Redrive all: team default")
     screen.see("1 lost or timed-out run may already", "dialog")
     screen.press("Redrive", "dialog")
-    screen.see("2 runs redriven. Left out 1 lost at_most_once run", ".toast")
+    screen.see("2 runs redriven. Left out 1 lost or timed-out at_most_once run", ".toast")
 
 
 def test_open_group_follows_a_colleague_and_keeps_the_focus(site: Guarded) -> None:

@@ -147,7 +147,7 @@ def redrive(
     """Retry dead (permanently failed) runs using the job's current definition.
 
     In a terminal, a filter shows the runs and asks for confirmation. It leaves out dismissed runs, and those that die
-    later. A lost at_most_once run may have done its work, so only its ID redrives it.
+    later. A lost or timed-out at_most_once run may have done its work, so only its ID redrives it.
     Exits with 1 if any run cannot be retried.
 
     \b
@@ -173,7 +173,7 @@ def redrive(
     done = call(server, work)
     show(done, output, _redriven)
     if done["left_out"]:
-        lost = plural(done["left_out"], "lost at_most_once run")
+        lost = plural(done["left_out"], "lost or timed-out at_most_once run")
         advice = "Find the ID with `horae run list --state dead`, check the target, and run `horae run redrive RUN_ID`."
         click.echo(f"{lost} may have done the work. {advice}", err=True)
     if done["refused"]:

@@ -34,7 +34,7 @@ async def confirmed_runs(client: AsyncClient, scope: Json, cause: str | None, *,
         if lost := sum(group["count"] for group in page["items"] if group["cause"] in UNKNOWN_RESULTS):
             click.echo(f"{plural(lost, 'lost or timed-out run')} may already have done the work.", err=True)
             if question == "Redrive":
-                click.echo("Lost at_most_once runs are left out.", err=True)
+                click.echo("Lost and timed-out at_most_once runs are left out.", err=True)
         click.confirm(f"{question} {plural(total, 'dead run')}?", abort=True, err=True)
     return Confirmed(total, {**scope, "cause": cause, "as_of": page["as_of"]})
 

@@ -10,7 +10,7 @@ const ACTIONS = {
   Redrive: {
     path: "/v1/runs:redrive",
     done: "redriven",
-    effect: "Each run starts again with the job's current definition and all of its retries. Lost at_most_once runs are left out.",
+    effect: "Each run starts again with the job's current definition and all of its retries. Lost and timed-out at_most_once runs are left out.",
   },
   Dismiss: {
     path: "/v1/runs:dismiss",
@@ -66,7 +66,7 @@ function report(action, { total, done, refused, leftOut, hasUnansweredTry }) {
       ? `${count(done + gone, "run")} ${action.done}: ${gone.toLocaleString("en-GB")} by the try that got no answer, unless someone else was quicker.`
       : `${count(done, "run")} ${action.done}.`,
     refused > 0 && `${count(refused, "run")} could not be redriven; redrive one to see why.`,
-    leftOut > 0 && `Left out ${count(leftOut, "lost at_most_once run")}; check the target, then redrive each one.`,
+    leftOut > 0 && `Left out ${count(leftOut, "lost or timed-out at_most_once run")}; check the target, then redrive each one.`,
     gone > 0 && !isUnsure && `${count(gone, "run")} had already left the list.`,
   ];
   toast(sentences.filter(Boolean).join(" "), refused + leftOut > 0 ? "warn" : "good");

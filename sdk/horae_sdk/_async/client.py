@@ -577,7 +577,7 @@ class AsyncClient:
         """Redrive up to 1,000 dead runs of a team, a job, a group, an application or a task. Return `redriven`,
         `refused`, `left_out`, `remaining` and `next_cursor`.
 
-        Lost `at_most_once` runs are left out, because they may have done their work. `redrive_run` repeats one.
+        Lost and timed-out `at_most_once` runs may have done their work, so only `redrive_run` repeats them.
         `as_of` comes from `dead_run_groups`. Runs that died after that call are not redriven.
         """
         body = without_none(

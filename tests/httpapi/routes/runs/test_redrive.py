@@ -114,11 +114,15 @@ def lose_in_quarantine(backend: Backend, run_id: str) -> None:
     backend.apply(c.ReleaseQuarantine(now_ms=backend.clock.now_ms, job_id=backend.run(run_id).job_id))
 
 
+def time_out(backend: Backend, run_id: str) -> None:
+    backend.finish(run_id, outcome="timed_out")
+
+
 def fail(backend: Backend, run_id: str) -> None:
     backend.finish(run_id, outcome="failed")
 
 
-@pytest.mark.parametrize("end", [lose, lose_and_archive, lose_after_its_timeout, lose_in_quarantine, fail])
+@pytest.mark.parametrize("end", [lose, lose_and_archive, lose_after_its_timeout, lose_in_quarantine, time_out, fail])
 async def test_bulk_redrive_leaves_out_an_at_most_once_run_without_a_result(
     backend: Backend, api: TestClient, end: Any
 ) -> None:
