@@ -325,6 +325,20 @@ def test_a_run_gives_way_before_it_has_adopted_an_edit(driver: Driver, name: str
     assert cluster.skipped() == {4: OVERDUE}
 
 
+@with_and_without_walks
+def test_a_new_overlap_policy_lets_a_waiting_run_through_with_a_new_grace(driver: Driver, version: int) -> None:
+    set_version(driver.machine, version)
+    cluster = obstructed(driver, "node down", every_s=4, overlap_policy="skip")
+    cluster.wait(7)
+    times = {"now_ms": ms(8), "updated_ms": ms(8), "first_due_ms": ms(8)}
+    edit = put_job(version=2, **cluster.fields | times | {"overlap_policy": "queue_one"})
+    release = c.Release(now_ms=ms(8), run_id=run_id_of("A", ms(8)), token=0)
+    driver.apply(edit, fire(tick(ms(8), version=2), now_ms=ms(8)), release)
+    cluster.wait(1, fires=False)
+    assert clear(cluster, "node down") == [[4], [8]]
+    assert cluster.skipped() == {}
+
+
 def test_a_tick_that_was_fired_ahead_follows_a_new_overlap_policy(driver: Driver) -> None:
     cluster = Cluster(driver, every_s=4)
     cluster.fire(2)
