@@ -43,7 +43,7 @@ export KUBERNETES_TOOLS ?= $(abspath $(VENV))/kubernetes
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install demo check check-scripts test test-all test-slow test-alone test-extended test-coverage test-dist test-long test-upgrade test-kubernetes test-tools docs site sdk record-log cost-budget \
-	test-long-live test-long-sim chaos chaos-sim chaos-live chaos-hostile chaos-short mutants fuzz power-cut soak bench-random bench-peers qualify nightly dist wheel release lock clean
+	test-long-alone test-long-live test-long-sim chaos chaos-sim chaos-live chaos-hostile chaos-short mutants fuzz power-cut soak bench-random bench-peers qualify nightly dist wheel release lock clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F'|' '{printf "  %-16s %s\n", $$1, $$2}'
@@ -83,10 +83,13 @@ test-coverage: $(DEV)  ## Run the state machine's fast and slow tests, and requi
 test-dist: $(DEV) wheel dist  ## Test the built wheel and the standalone binary
 	$(PYTEST) -m 'dist and not long' tests/packaging
 
-test-long: test-long-live test-long-sim test-upgrade  ## Run the next three targets (several hours)
+test-long: test-long-alone test-long-live test-long-sim test-upgrade  ## Run the next four targets (several hours)
 
-test-long-live: test-tools wheel dist  ## Run the long tests that use real processes and real time
-	$(PYTEST_LONG) $(LIVE_TESTS) $(addprefix --ignore=,$(UPGRADE_TESTS))
+test-long-alone: test-tools  ## Run the long tests that need an idle machine
+	$(PYTEST_LONG) $(ALONE_TESTS)
+
+test-long-live: test-tools wheel dist  ## Run the other long tests that use real processes and real time
+	$(PYTEST_LONG) $(LIVE_TESTS) $(addprefix --ignore=,$(ALONE_TESTS) $(UPGRADE_TESTS))
 
 test-long-sim: $(DEV)  ## Run the long property tests and the tests of the chaos simulator
 	$(PYTEST_LONG) -n auto $(addprefix --ignore=,$(LIVE_TESTS))

@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix: # Together, the steps can exceed a job's limit of six hours.
-        step: [bench-random, chaos-hostile, test-upgrade, chaos-live, power-cut, test-kubernetes, test-extended, test-long-live, soak, test-long-sim, mutants, fuzz, chaos-sim]
+        step: [bench-random, chaos-hostile, test-long-alone, test-upgrade, chaos-live, power-cut, test-kubernetes, test-extended, test-long-live, soak, test-long-sim, mutants, fuzz, chaos-sim]
     steps:
       - uses: actions/checkout@v5
         with:
