@@ -20,7 +20,7 @@ BLOCKS = [text for _, text in manual.BLOCKS.findall(PAGE)]
 
 
 async def test_backup_runbook(tmp_path: Path) -> None:
-    settings, status, online, offline, verify, restore, resume, _ = BLOCKS
+    settings, status, online, offline, verify, restore, resume, *_ = BLOCKS
     store = tomllib.loads(settings)["backup_store"]
     (tmp_path / "horae.toml").write_text(settings)
     flags = ["--config", str(tmp_path / "horae.toml"), "--backup-interval-s", "2", "--backup-keep", "2"]
