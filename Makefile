@@ -67,8 +67,9 @@ test: $(DEV)  ## Run the fast tests and a real three-node failover (about 4 minu
 
 test-all: check-scripts test test-slow test-alone test-extended test-coverage test-dist chaos-short  ## Run `make test` and the remaining tests (about 40 minutes)
 
+# Two of the three processes mostly wait for their clusters.
 test-slow: test-tools  ## Run the slow, real-cluster and browser tests that the next three targets do not
-	$(PYTEST) -n 2 --dist loadgroup -m '$(SLOW)' $(addprefix --ignore=,$(ALONE_TESTS) $(EXTENDED_TESTS) tests/statemachine)
+	$(PYTEST) -n 3 --dist loadgroup -m '$(SLOW)' $(addprefix --ignore=,$(ALONE_TESTS) $(EXTENDED_TESTS) tests/statemachine)
 
 test-alone: test-tools  ## Run the real-cluster tests that need an idle machine
 	$(PYTEST) -m '$(SLOW)' $(addprefix --deselect=,$(EXTENDED_TESTS)) $(ALONE_TESTS)
