@@ -14,7 +14,7 @@ from typing import Literal, NamedTuple
 
 from chaos.checkers.linearizability import CONFIGURATIONS_MAX, Call, linearize
 from chaos.history.allowances import MAINTENANCE_S, OBSERVATION_LAG_S, Allowance
-from chaos.history.events import History, JobAutoChanged, Operation, Pruned, Violation
+from chaos.history.events import History, JobAutoChanged, JobRescheduled, Operation, Pruned, Violation
 from chaos.history.queries import acknowledged
 from chaos.history.windows import has_fault
 from statemachine.model.limits import PRUNE_AFTER_MS
@@ -190,19 +190,20 @@ def repeated_puts_create_one_job(history: History) -> Iterator[Violation]:
 
 
 def calls_by_name(history: History) -> dict[str, list[Call[Act]]]:
-    """Convert the operations, auto-pauses and auto-deletes into register calls, grouped by job name."""
+    """Convert the operations and the cluster's own changes into register calls, grouped by job name."""
     names = _names(history.operations)
     calls: defaultdict[str, list[Call[Act]]] = defaultdict(list)
-    automatic = {(entry.job_id, entry.version): entry for entry in history.truth if isinstance(entry, JobAutoChanged)}
+    unrequested = [entry for entry in history.truth if isinstance(entry, JobAutoChanged | JobRescheduled)]
+    automatic = {(entry.job_id, entry.version): entry for entry in unrequested}
     for number, operation in enumerate(history.operations):
         for name, act in _acts(operation, number, names):
             if act.kind == "change":
-                act = _without_auto_pauses(act, operation, automatic)
+                act = _without_automatic_versions(act, operation, automatic)
             invoked_s = operation.invoked_s - operation.stale_s * (1 + DRIFT)
             returned_s = float("inf") if operation.result == "info" else operation.ended_s
             calls[name].append(Call(invoked_s=invoked_s, returned_s=returned_s, act=act))
-    for entry in history.truth:
-        if isinstance(entry, JobAutoChanged) and entry.job_id in names:
+    for entry in unrequested:
+        if entry.job_id in names:
             kind: Literal["delete", "change"] = "delete" if entry.version is None else "change"
             act = Act(kind=kind, job_id=entry.job_id, version=entry.version)
             call = Call(invoked_s=entry.at_s - history.observation_lag_s, returned_s=entry.at_s, act=act)
@@ -210,10 +211,10 @@ def calls_by_name(history: History) -> dict[str, list[Call[Act]]]:
     return calls
 
 
-def _without_auto_pauses(
-    act: Act, operation: Operation, automatic: Mapping[tuple[str, int | None], JobAutoChanged]
+def _without_automatic_versions(
+    act: Act, operation: Operation, automatic: Mapping[tuple[str, int | None], JobAutoChanged | JobRescheduled]
 ) -> Act:
-    """Subtract auto-pauses from the version in a response: a resumed job may pause itself before the response."""
+    """Subtract the cluster's own changes from a response's version. For example, a resumed job may pause itself."""
     version = act.version
     while version is not None and (entry := automatic.get((operation.subject or "", version))) is not None:
         if not operation.invoked_s <= entry.at_s <= operation.ended_s + OBSERVATION_LAG_S:

@@ -231,6 +231,16 @@ class JobAutoChanged:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class JobRescheduled:
+    """A version that the cluster gave a job in order to fire its ticks again, as after a change of its calendar."""
+
+    index: int
+    at_s: float
+    job_id: str
+    version: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class CalendarSet:
     """A new calendar version.
 
@@ -491,7 +501,7 @@ Truth = (
     JobChanged | JobAutoChanged | ClusterPaused | CalendarSet | QuotaSet | Claimed | Started | Finished | Withdrawn
     | Detached | Completed | Released | Redriven | Pruned | Archived | FileListed | BackfillStepped | BackfillCancelled
     | SessionOpened | SessionEnded | Adopted | LeaseExpired | BucketsAssigned | TokenChanged | RunChanged
-    | TeamRetentionSet
+    | TeamRetentionSet | JobRescheduled
 )  # fmt: skip
 """An event in the applied Raft log."""
 

@@ -28,6 +28,7 @@ from chaos.history.events import (
     Finished,
     JobAutoChanged,
     JobChanged,
+    JobRescheduled,
     LeaseExpired,
     Pruned,
     QuotaSet,
@@ -296,6 +297,12 @@ def _of_command(
         return [Withdrawn(index=index, run_id=command.run_id, token=command.token, code=reply.code)]
     if isinstance(command, c.AssignBuckets) and isinstance(reply, c.AssignReply):
         return _assigned(index, command, reply)
+    if isinstance(command, c.Reschedule) and isinstance(reply, c.RescheduleReply):
+        return [
+            JobRescheduled(index=index, at_s=at_s, job_id=item.job_id, version=item.version + 1)
+            for item, code in zip(command.items, reply.codes, strict=False)
+            if (item.action, code) == ("rewind", "ok")
+        ]
     if isinstance(command, c.Detach):
         return [Detached(index=index, run_id=command.run_id, token=command.token, code=reply.code)]
     if isinstance(command, c.Complete):

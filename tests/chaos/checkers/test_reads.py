@@ -18,7 +18,7 @@ from chaos.checkers.reads import (
     writes_by_name_are_linearizable,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import History, JobAutoChanged, Observation, Operation, OperationKind, Pruned
+from chaos.history.events import History, JobAutoChanged, JobRescheduled, Observation, Operation, OperationKind, Pruned
 from tests.support.chaos.cases import (
     AUTO_PAUSED,
     REDRIVEN_RUN,
@@ -483,3 +483,10 @@ def test_resume_may_return_the_version_of_a_following_auto_pause() -> None:
     assert list(job_names_are_linearizable(replace(history(*operations), truth=[before]))), (
         "the auto-pause preceded the resume"
     )
+
+
+def test_a_read_may_find_the_version_of_a_reschedule() -> None:
+    found = history(create_op(0, 1), read(5, 6, observation(JOB, version=2)))
+    assert list(job_names_are_linearizable(found))
+    rescheduled = JobRescheduled(index=50, at_s=3.5, job_id=JOB, version=2)
+    assert list(job_names_are_linearizable(replace(found, truth=[rescheduled]))) == []
