@@ -370,7 +370,7 @@ class ClusterResumeBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknow
     skip_missed: Annotated[
         bool, doc("Record all ticks that are due and have not started as skipped, regardless of `misfire_policy`.")
     ] = False
-    limit: Annotated[int, doc("Maximum number of jobs to list.", ge=1, le=1000)] = 50
+    limit: Annotated[int, doc("Maximum number of jobs to list."), msgspec.Meta(ge=1)] = 50
 
 
 @route(

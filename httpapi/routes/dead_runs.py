@@ -65,7 +65,7 @@ class DismissBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     Response("A page of groups.", DeadRunGroupPageResponse),
     role="viewer",
     scope=scopes.in_handler,
-    errors=(404,),
+    errors=(404, 422),
 )
 async def list_groups(
     api: Scheduler,

@@ -125,3 +125,8 @@ async def test_team_sees_only_its_own_unreachable_targets(
     monkeypatch.setattr("httpapi.framework.scopes.CALLER", ContextVar("caller", default=caller))
     body = await (await api.get("/v1/cluster")).json()
     assert [item["team"] for item in body["unreachable"]] == visible
+
+
+async def test_resume_refuses_a_limit_below_one(empty_api) -> None:
+    response = await empty_api.post("/v1/cluster:resume", json={"limit": 0})
+    assert (response.status, (await response.json())["errors"][0]["path"]) == (422, "limit")
