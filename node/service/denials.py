@@ -23,7 +23,8 @@ ENTRIES_MAX = 20
 ADDRESSES_MAX = 10
 """Addresses that are sources of their own in a period. All further ones are one source."""
 ACTION: AuditAction = "deny_request"
-UNAUTHENTICATED_ID, UNAUTHENTICATED_NAME = "client:unauthenticated", "unauthenticated"
+UNAUTHENTICATED_NAME = "unauthenticated"
+UNAUTHENTICATED_ID = "client:unauthenticated"
 """The caller of a request without valid credentials. The colon tells `actor_of` that this is not a token."""
 OTHER_ADDRESSES = "other addresses"
 
@@ -78,7 +79,8 @@ class Denials:
 
     def _end_period(self) -> None:
         sources = [*self._callers.values(), *self._addresses.values()]
-        self._callers, self._addresses = {}, {}
+        self._callers = {}
+        self._addresses = {}
         for source in sources:
             if source.requests > ENTRIES_MAX:
                 rest = f"{source.requests - ENTRIES_MAX} more requests"

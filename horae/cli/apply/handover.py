@@ -1,4 +1,4 @@
-"""What a job hands over to the one that replaces it in another team or cluster, and the work that stays behind."""
+"""The fields that carry a job's progress to another team or cluster, and the runs that cannot move with it."""
 
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence

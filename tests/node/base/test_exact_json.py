@@ -1,4 +1,4 @@
-"""Which numbers of a request keep their spelling."""
+"""The numbers in users' JSON keep their spelling."""
 
 import msgspec
 
