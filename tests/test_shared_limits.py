@@ -3,7 +3,7 @@
 from horae_sdk._async.client import TIMEOUT_S
 from node.service.core.proposer import WRITE_TIMEOUT_S
 from node.service.core.reads import BARRIER_TIMEOUT_S
-from node.service.jobs import EFFECTIVE_TIMEOUT_S
+from node.service.jobs.effects import EFFECTIVE_TIMEOUT_S
 from raftlog.storage import disk
 from statemachine.store import tables
 

@@ -279,9 +279,9 @@ MUTANTS: dict[str, Mutant] = {
     ),
     # Jobs by name
     "delete-by-name-ignores-rename": Mutant(
-        "node.service.jobs:Jobs._delete", ", expected_version=job.version", "", NAMES
+        "node.service.jobs.changes:JobChanges._delete", ", expected_version=job.version", "", NAMES
     ),
-    "concurrent-put-conflicts": Mutant("node.service.jobs:Jobs._put_result", '"name_taken"', '"never"', NAMES),
+    "concurrent-put-conflicts": Mutant("node.service.jobs.puts:JobPuts._put_result", '"name_taken"', '"never"', NAMES),
     "repeated-put-runs-again": Mutant(
         "statemachine.jobs.completed:completion_key", "job.is_put_by_name", "False", NAMES
     ),
@@ -289,7 +289,9 @@ MUTANTS: dict[str, Mutant] = {
     "moved-run-overlaps": Mutant(
         "statemachine.runs.ticks.creation:has_earlier_run", "earlier is not None", "False", FUZZ
     ),
-    "unchanged-put-is-written": Mutant("node.service.jobs:Jobs.plan", "self._is_unchanged(job, opened)", "False", FUZZ),
+    "unchanged-put-is-written": Mutant(
+        "node.service.jobs.puts:JobPuts.plan", "self._is_unchanged(job, opened)", "False", FUZZ
+    ),
     # Job history
     "history-loses-author": Mutant("statemachine.jobs.update:_next_version", "ctx.caller", "None", FUZZ),
     "rollback-undoes-every-edit": Mutant("node.interface.edits:find_pair", "edits[-1]", "edits[0]", FUZZ),
@@ -305,7 +307,7 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.runs.attempts.losses:record_loss", "redelivered=True", "retries=run.retries + 1"
     ),
     "change-effective-too-early": Mutant(
-        "node.service.jobs:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
+        "node.service.jobs.effects:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
     ),
     "redrive-repeats-attempt": Mutant("statemachine.runs.redrive:restart", "attempt=attempt,", "attempt=run.attempt,"),
     "cancel-lost-on-finish": Mutant("statemachine.runs.cancel:stop", "put_run(stopped)", "put_run(run)"),

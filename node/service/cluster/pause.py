@@ -16,7 +16,7 @@ from node.service.cluster.resume_report import Backlog, Resume, report_resume
 from node.service.core.base import BaseService
 from node.service.core.paging import in_turns
 from node.service.core.proposer import expect_ok, read_after_commit
-from node.service.jobs import EFFECTIVE_POLL_MAX_S, EFFECTIVE_TIMEOUT_S
+from node.service.jobs.effects import EFFECTIVE_POLL_MAX_S, EFFECTIVE_TIMEOUT_S
 from node.service.search.upcoming import JOBS_MAX, RUNS_MAX
 from raftlog.base.interface import Lane
 from statemachine.model.clock import is_clock_skewed

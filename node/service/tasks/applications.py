@@ -29,7 +29,9 @@ from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import SEARCH_S, encode_cursor, in_turns
 from node.service.core.proposer import expect_ok
 from node.service.core.reads import find_job
-from node.service.jobs import RETRY_CODES, TRIES_MAX, Jobs, job_view, put_result, require_waiting_client
+from node.service.jobs import Jobs
+from node.service.jobs.views import job_view
+from node.service.jobs.writes import RETRY_CODES, TRIES_MAX, put_result, require_waiting_client
 from node.service.search.history import RunHistory
 from node.service.tasks.descriptions import DeadByTask, dead_by_task, task_response
 from statemachine.jobs.completed import last_job_key

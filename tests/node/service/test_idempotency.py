@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 
 from node.service.core.idempotency import request_digest
-from node.service.jobs import digest_of
+from node.service.jobs.creates import digest_of
 from statemachine.model.job_spec import JobRequest
 from statemachine.model.targets import HttpTarget, NoopTarget
 

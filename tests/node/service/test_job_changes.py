@@ -117,7 +117,7 @@ def fire_ahead(idle: LiveNode, job_id: str, due_ms: int, skip: FireSkip | None =
 
 async def test_change_waits_for_a_long_overdue_claim(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """Another node holds an unstarted claim that was due two days ago."""
-    monkeypatch.setattr("node.service.jobs.SLICE_MAX", 1)
+    monkeypatch.setattr("node.service.jobs.effects.SLICE_MAX", 1)
     held = await held_elsewhere(idle)
     advance_clock(idle, 2 * 24 * 3600)
     pause = asyncio.create_task(idle.service.jobs.pause(held.job_id))
@@ -146,7 +146,7 @@ async def test_change_succeeds_if_the_job_is_deleted_while_it_waits(idle: LiveNo
 async def test_change_reports_when_it_is_not_effective_in_time(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
-    monkeypatch.setattr("node.service.jobs.EFFECTIVE_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("node.service.jobs.effects.EFFECTIVE_TIMEOUT_S", 0.05)
     job_id = (await held_elsewhere(idle)).job_id
     if change == "delete":
         assert (await idle.service.jobs.delete(job_id)).effective is False
@@ -160,7 +160,7 @@ async def test_change_reports_when_it_is_not_effective_in_time(
 async def test_change_ignores_claims_of_other_jobs_and_the_new_version(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.service.jobs.EFFECTIVE_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("node.service.jobs.effects.EFFECTIVE_TIMEOUT_S", 0.05)
     await held_elsewhere(idle)
     job_id = (await idle.service.jobs.create(job_request("b"))).job_id
     await idle.service.jobs.pause(job_id)
@@ -324,7 +324,7 @@ async def test_pause_with_the_same_key_applies_once(idle: LiveNode) -> None:
 async def test_change_gives_up_after_repeated_conflicts(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     job_id = (await idle.service.jobs.create(job_request())).job_id
     await idle.service.jobs.create(job_request("b"))
-    monkeypatch.setattr("node.service.jobs.RETRY_CODES", ("name_taken",))
+    monkeypatch.setattr("node.service.jobs.puts.RETRY_CODES", ("name_taken",))
     with pytest.raises(Unavailable):
         await idle.service.jobs.update(job_id, job_request("b"))
 

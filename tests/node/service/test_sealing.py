@@ -21,7 +21,7 @@ from node.interface.errors import Conflict, Invalid, Unavailable
 from node.interface.jobs import JobPut
 from node.interface.runs import Completion
 from node.leader.sealing import SealingLoop
-from node.service.jobs import digest_of
+from node.service.jobs.creates import digest_of
 from node.service.secrets import SecretRequest
 from node.service.teams import TeamRequest
 from raftlog.base.config import COMMAND_BYTES_MAX

@@ -33,9 +33,9 @@ from node.policy.sealing import DataKeys
 from node.runlogs.live_log import LiveLog
 from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
-from node.service import jobs as job_service
 from node.service import runs as run_service
 from node.service.core.base import Identity
+from node.service.jobs import effects as job_effects
 from node.service.tokens import TokenRequest
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import LogStatus
@@ -428,7 +428,7 @@ def open_backend() -> Iterator[Backend]:
         TemporaryDirectory(ignore_cleanup_errors=True) as directory,
         closing(scratch_environment(Path(directory) / "db")) as environment,
         # There is no runner, so waiting for one to confirm a change would only slow the tests down.
-        patch.object(job_service, "EFFECTIVE_TIMEOUT_S", 0),
+        patch.object(job_effects, "EFFECTIVE_TIMEOUT_S", 0),
         patch.object(run_service, "CANCELLED_WITHIN_S", 0),
     ):
         yield Backend("n1", Path(directory), DirectLog(environment, node="n1"), ManualClock(), MemoryStore())
