@@ -82,7 +82,7 @@ groups:
       - alert: HoraeStartsLate
         expr: >-
           histogram_quantile(0.99, sum by (le) (rate(horae_run_start_delay_seconds_bucket{job="horae"}[5m]))) > 2
-          unless on () (horae:member_incident or ALERTS{alertname=~"HoraeError|HoraeWarning", code=~"outage|tick_overdue|started_late"})
+          unless on () (horae:member_incident or ALERTS{alertname=~"HoraeError|HoraeWarning", code=~"outage|tick_overdue|cluster_behind|started_late"})
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -119,9 +119,9 @@ EXPECTED = {
 OF_CLUSTER = ("cluster_paused", "clock_jump", "destination_unavailable")
 """The expected findings that name no node."""
 OF_VICTIM = (*_EITHER_END, "node_not_ready", "runs_held", "archive_files_missing", "archive_failed")
-OF_WORK = ("quorum_at_risk", "runs_unplaceable", "tick_overdue", "started_late", "jobs_late")
+OF_WORK = ("quorum_at_risk", "runs_unplaceable", "tick_overdue", "cluster_behind", "started_late", "jobs_late")
 """The symptoms that any fault may have, beneath its cause. The first kind names a victim, and the second no node."""
-LINGERING = ("outage", "started_late", "node_stalled", "run_logs_lost")
+LINGERING = ("outage", "cluster_behind", "started_late", "node_stalled", "run_logs_lost")
 """Findings that describe the last minutes."""
 
 

@@ -37,7 +37,7 @@ TEAM_NODE_FIELDS = frozenset((
 TEAM_FINDINGS = frozenset((
     "no_quorum", "quorum_at_risk", "node_draining", "runs_held", "workers_unavailable", "clock_skew", "clock_jump",
     "disk_full", "disk_slow", "rebuilding", "corruption_alarm", "upgrade_unfinished", "cluster_paused", "tick_overdue",
-    "outage", "data_missing", "cluster_starting",
+    "outage", "data_missing", "cluster_starting", "cluster_behind",
 ))  # fmt: skip
 """The findings whose text a team token sees, besides its own. Others may quote a path, an address or another team."""
 

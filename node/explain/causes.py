@@ -22,7 +22,7 @@ class Effects(NamedTuple):
     """Those about any node or none, unless they concern one team."""
 
 
-_LATE: Codes = ("tick_overdue", "started_late", "jobs_late")
+_LATE: Codes = ("tick_overdue", "cluster_behind", "started_late", "jobs_late")
 _WITHOUT_MEMBER: Codes = ("quorum_at_risk", "runs_unplaceable", *_LATE)
 _BACKGROUND: Codes = ("archive_files_missing", "archive_failed", "archive_behind", "audit_stream_stalled")
 """Background work that a member cannot do while it is slow or cut off."""
@@ -61,7 +61,8 @@ EFFECTS: dict[str, Effects] = {
     "destination_unavailable": _TEAM_WAITS,
     "no_task_worker": _TEAM_WAITS,
     "task_workers_busy": _TEAM_WAITS,
-    "tick_overdue": Effects(("started_late", "jobs_late")),
+    "tick_overdue": Effects(("cluster_behind", "started_late", "jobs_late")),
+    "cluster_behind": Effects(("started_late",)),
     "started_late": Effects(("jobs_late",)),
 }
 """The causes, the deepest first. Each explains only codes that are listed after it or not at all, so none can loop."""

@@ -29,6 +29,7 @@ TEAM_CAUSES = ("team_quota", "no_matching_node", "target_type_disabled", "slow_t
 """Obstacles that a team can meet on an idle cluster."""
 EXPLAIN_REMEDY = "Run `horae job list --health late` and `horae job explain JOB`."
 LATE_REMEDY = "`horae job explain JOB` says what a run waited for. See also docs/concepts/how-it-works.md#overload."
+BEHIND_REMEDY = "If it does not catch up, add slots or cores (docs/concepts/how-it-works.md#overload)."
 RECENT_MINUTES = 2
 """Minutes whose start delays are checked. The current one may have no results yet."""
 
@@ -64,6 +65,9 @@ def check_workload(view: ReadView, cluster: ClusterView, team: str | None, now_m
         yield from _ended_calendars(view, now_ms)
     if cluster.pause is not None:  # Ticks and runs are meant to wait.
         return
+    if (since_ms := view.behind_since_ms()) is not None:
+        message = f"The cluster has been behind since {rfc3339(since_ms)}: many jobs wait to be fired or for a slot."
+        yield warning("cluster_behind", message, BEHIND_REMEDY)
     if count := healths["late"]:
         yield warning("jobs_late", f"{plural(count, 'job is', 'jobs are')} late.", EXPLAIN_REMEDY, team=team)
     minutes = view.activity(LAST_HOUR, team, now_ms)[-RECENT_MINUTES:]
@@ -85,7 +89,7 @@ def _ended_calendars(view: ReadView, now_ms: int) -> Iterator[Finding]:
 
 def check_outage(view: ReadView, found: Iterable[Finding], now_ms: int) -> Iterator[Finding]:
     """Yield the last period without scheduling, if it is long and recent enough to explain late work in `found`."""
-    if not any(one.code in ("tick_overdue", "started_late") and one.team is None for one in found):
+    if not any(one.code in ("tick_overdue", "cluster_behind", "started_late") and one.team is None for one in found):
         return
     recent_ms = LAST_HOUR.starts(now_ms)[-RECENT_MINUTES]
     for period in sorted((*view.outages(), *view.cluster_pauses()), key=lambda period: -period.since_ms):

@@ -43,7 +43,7 @@ ClusterCode = Literal[
     # Work
     "cluster_paused", "tick_overdue", "started_late", "jobs_late", "runs_unplaceable", "wrong_next_tick", "quarantined",
     "destination_unavailable", "target_unreachable", "no_task_worker", "task_workers_busy", "notification_failed",
-    "outage", "calendar_ended",
+    "outage", "calendar_ended", "cluster_behind",
     # The outside view of `horae doctor`
     "server_unavailable", "different_clusters", "no_matching_node",
 ]  # fmt: skip

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from statemachine.dispatch.obstacles import Obstacles, format_tags
 from statemachine.dispatch.unavailable import end_if_left, end_if_unmatched
 from statemachine.model.health import WAITING, WAITING_DETAIL
-from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS
+from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS, STALL_MIN_MS
 from statemachine.model.records import Job, JobError, Run, RunKind, Wait
 from statemachine.runs.abort import abort_run
 from statemachine.runs.finished_queue import record_late_wait
@@ -23,6 +23,7 @@ from statemachine.runs.lifecycle import with_wait
 from statemachine.runs.overlap.admission import end_if_stale
 from statemachine.runs.supersede import is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.behind import is_behind, note_waiting_jobs
 from statemachine.store.interruptions import last_resume_ms
 from statemachine.store.job_health import late_after_ms, mark_late
 from statemachine.store.keys import (
@@ -43,6 +44,8 @@ _SCANS = (
     (LATE_PINNED_KEY, PINNED_START, LANE_END),
 )
 """Separate scans, so that runs that wait for a missing tag or node cannot delay the others."""
+_SLOT_CAUSES = ("no_free_slot", "slots_reserved")
+_NODE_CAUSES = ("no_matching_node", "nodes_draining", "nodes_unavailable")
 
 
 def scan_late_runs(ctx: ApplyContext) -> None:
@@ -57,6 +60,7 @@ def scan_late_runs(ctx: ApplyContext) -> None:
             ctx.transaction.put(name, position, db=ctx.tables.meta)
         elif start:
             ctx.transaction.delete(name, db=ctx.tables.meta)
+    note_waiting_jobs(ctx, recorder.waiting_jobs)
 
 
 class _WaitRecorder:
@@ -65,13 +69,15 @@ class _WaitRecorder:
     def __init__(self, ctx: ApplyContext) -> None:
         self._ctx = ctx
         self._found: dict[tuple[bytes, str], Wait | None] = {}
+        self.waiting_jobs: list[str] = []
+        """The jobs whose runs have waited for the cluster for STALL_MIN_MS."""
 
     @cached_property
     def _obstacles(self) -> Obstacles:
         return Obstacles(self._ctx.nodes.values(), self._ctx.workers.pools.values(), self._ctx.now_ms)
 
-    def record(self, key: bytes, run: Run) -> Run:
-        """Store the obstacle of the run with this `waiting` key, and return the run."""
+    def record(self, key: bytes, run: Run) -> tuple[Run, bool]:
+        """Store the obstacle of the run with this key. Return the run, and whether it waits for the cluster."""
         ctx, requirements = self._ctx, (queue_of(key), format_tags(run.run_on))
         if requirements not in self._found:
             own_node = ctx.session(str(run.node)) if run.kind is RunKind.NODE else None
@@ -80,7 +86,15 @@ class _WaitRecorder:
         wait = self._found[requirements]
         if wait is not None and (waits := with_wait(run, wait)) != run.waits:
             ctx.put_run(run := replace(run, waits=waits))
-        return run
+        waits_for_cluster = _is_the_clusters(wait, run)
+        if waits_for_cluster and _has_waited(ctx, run, STALL_MIN_MS):
+            self.waiting_jobs.append(run.job_id)
+        return run, waits_for_cluster
+
+
+def _is_the_clusters(wait: Wait | None, run: Run) -> bool:
+    """Return whether an obstacle is the cluster's. A lack of nodes is the job's own if it asks for certain ones."""
+    return wait is None or wait.cause in _SLOT_CAUSES or (wait.cause in _NODE_CAUSES and not run.run_on)
 
 
 def _scan(ctx: ApplyContext, position: bytes, end: bytes, recorder: _WaitRecorder) -> bytes:
@@ -112,14 +126,15 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, recorder: _WaitRecorder) 
         return
     if run.kind is RunKind.NODE and (end_if_unmatched(ctx, run) or end_if_left(ctx, job, run)):
         return
-    run = recorder.record(key, run)
+    run, waits_for_cluster = recorder.record(key, run)
     if not end_if_stale(ctx, job, run):
-        note_late(ctx, job, run)
+        note_late(ctx, job, run, waits_for_cluster=waits_for_cluster)
 
 
-def note_late(ctx: ApplyContext, job: Job, run: Run) -> None:
+def note_late(ctx: ApplyContext, job: Job, run: Run, *, waits_for_cluster: bool = False) -> None:
     """Make the job of a waiting run late, and queue its `late` notification, once each is due."""
-    _mark_job(ctx, job, run)
+    if not (waits_for_cluster and is_behind(ctx)):
+        _mark_job(ctx, job, run)
     notify = ctx.notify_of(job)
     late_ms = ctx.now_ms - run.release_ms
     if notify is None or "late" not in notify.on or late_ms < notify.late_s * 1000:
@@ -138,9 +153,13 @@ def queued_since_ms(run: Run) -> int:
     return max([since_ms, *(attempt.finished_ms or 0 for attempt in run.attempts)])
 
 
+def _has_waited(ctx: ApplyContext, run: Run, limit_ms: float) -> bool:
+    """Return whether a queued run has waited too long. A backfill is expected to queue."""
+    return ctx.now_ms - queued_since_ms(run) >= limit_ms and not is_backfill_id(run.run_id)
+
+
 def _mark_job(ctx: ApplyContext, job: Job, run: Run) -> None:
-    """Make the job late if the run has waited too long. A backfill is expected to queue."""
-    if ctx.now_ms - queued_since_ms(run) >= late_after_ms(ctx, job) and not is_backfill_id(run.run_id):
+    if _has_waited(ctx, run, late_after_ms(ctx, job)):
         resumed_ms = last_resume_ms(ctx.transaction, ctx.tables)
         if resumed_ms and 0 <= ctx.now_ms - resumed_ms < late_after_ms(ctx, job):
             return

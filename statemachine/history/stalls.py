@@ -2,18 +2,21 @@
 
 A tick or an unfinished run is always in `due`, `timers`, `parked`, `group_queue`, `claims` or that queue, so the two
 scans find every stop, whatever its cause. They report it, and repair/ intervenes, much later. A run in
-`destination_queue` has already made its job failing.
+`destination_queue` has already made its job failing. The rows of `due`, `timers` and `claims` wait for the cluster, so
+they are not checked while it is behind (store/behind.py).
 """
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from itertools import islice, takewhile
+from itertools import chain, islice, takewhile
+from operator import attrgetter
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from statemachine.history.lateness import queued_since_ms
 from statemachine.model.health import LOST_TICK_DETAILS, UNFIRED, UNREPORTED, WAITING
-from statemachine.model.limits import CLOCK_SKEW_MAX_MS, LATE_ROWS_MAX, STALL_MIN_MS, STALL_ROWS_MAX
+from statemachine.model.limits import LATE_ROWS_MAX, STALL_MIN_MS, STALL_ROWS_MAX
 from statemachine.model.records import Job, JobError, RunState
 from statemachine.protocol.codec import decode_job
 from statemachine.runs.finished_queue import record_late_wait
@@ -22,8 +25,8 @@ from statemachine.runs.overlap.blocked import note_parked
 from statemachine.runs.scopes import parked_keys_of_job
 from statemachine.runs.ticks.overdue import give_way
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.interruptions import last_resume_ms, read_outages
-from statemachine.store.job_health import HealthChange, index_health, late_after_ms, mark_late, read_error, store_late
+from statemachine.store.behind import end_if_caught_up, is_behind, note_waiting_jobs, recovered_ms, was_just_seen_behind
+from statemachine.store.job_health import late_after_ms, mark_late, read_error
 from statemachine.store.keys import (
     AFTER_SEPARATOR,
     U64,
@@ -39,20 +42,16 @@ _NO_END = b"\xff"
 _GROUPED = "group_queue_by_job"
 
 
+class _Row(NamedTuple):
+    run_id: str
+    key: bytes
+
+
 def scan_stalls(ctx: ApplyContext) -> None:
     """Continue the scan of each table."""
-    if ctx.scheduling.pause is not None:
-        return
-    scan = _Scan(ctx)
-    overdue = U64.pack(max(ctx.now_ms - STALL_MIN_MS, 0))
-    scan.rows("due", overdue, LATE_ROWS_MAX, scan.check_tick)
-    scan.rows("timers", overdue, LATE_ROWS_MAX, scan.check_timer)
-    if scan.changes:
-        index_health(ctx, scan.changes)
-    scan.rows("parked", _NO_END, STALL_ROWS_MAX, scan.check_parked)
-    scan.rows("claims", _NO_END, STALL_ROWS_MAX, scan.check_claim)
-    if ctx.groups.has_any:
-        scan.rows(_GROUPED, _NO_END, STALL_ROWS_MAX, scan.check_grouped)
+    if ctx.scheduling.pause is None:
+        _Scan(ctx).step()
+    end_if_caught_up(ctx)
 
 
 class _Scan:
@@ -60,11 +59,37 @@ class _Scan:
 
     def __init__(self, ctx: ApplyContext) -> None:
         self._ctx = ctx
-        self.changes: list[HealthChange] = []
-        """The jobs that unfired ticks and timers have made late. They are indexed together."""
 
-    def rows(self, table: str, end: bytes, limit: int, check: Callable[[Job, str, bytes], None]) -> None:
-        """Check the next `limit` rows before the key `end`, and store where to continue."""
+    def step(self) -> None:
+        ctx = self._ctx
+        if not was_just_seen_behind(ctx):
+            self._scan_overdue()
+        self._check(self._next_rows("parked", _NO_END, STALL_ROWS_MAX), self.check_parked)
+        if not is_behind(ctx):
+            self._check(self._next_rows("claims", _NO_END, STALL_ROWS_MAX), self.check_claim)
+        if ctx.groups.has_any:
+            self._check(self._next_rows(_GROUPED, _NO_END, STALL_ROWS_MAX), self.check_grouped)
+
+    def _scan_overdue(self) -> None:
+        ctx = self._ctx
+        end = U64.pack(max(ctx.now_ms - STALL_MIN_MS, 0))
+        ticks = self._next_rows("due", end, LATE_ROWS_MAX)
+        timers = self._next_rows("timers", end, LATE_ROWS_MAX)
+        waiting = chain((row for row in self._each(ticks) if not self._is_deferred(row)), timers)
+        note_waiting_jobs(ctx, (job_id_of(row.run_id) for row in waiting))
+        if not is_behind(ctx):
+            self._check(ticks, self.check_tick)
+            self._check(timers, self.check_timer)
+
+    def _is_deferred(self, tick: _Row) -> bool:
+        """Return whether the job's last run is queued. The tick may be held back for it, so that run's wait counts."""
+        ctx = self._ctx
+        _, run_id, _ = next(ctx.rows(job_id_of(tick.run_id)).newest(scheduled=True), (0, None, b""))
+        run = None if run_id is None else ctx.run(run_id)
+        return run is not None and run.state is RunState.QUEUED
+
+    def _next_rows(self, table: str, end: bytes, limit: int) -> list[_Row]:
+        """Return the next `limit` rows before the key `end`, and store where to continue."""
         ctx, name = self._ctx, STALLS_KEY + table.encode()
         start = ctx.transaction.get(name, db=ctx.tables.meta)
         if table == _GROUPED:
@@ -72,14 +97,20 @@ class _Scan:
         else:
             rows = ctx.transaction.rows(b"", start or b"", db=getattr(ctx.tables, table))
         keys = list(islice(takewhile(end.__gt__, (key for key, _ in rows)), limit + 1))
-        run_id_at = RUN_ID_AT.get(table, _tick_id)
-        for run_id, key in zip(ctx.each(map(run_id_at, keys[:limit])), keys, strict=False):
-            if not ctx.is_quarantined(run_id) and (job := ctx.job(job_id_of(run_id))) is not None:
-                check(job, run_id, key)
         if len(keys) > limit:
             ctx.transaction.put(name, keys[limit], db=ctx.tables.meta)
         elif start:
             ctx.transaction.delete(name, db=ctx.tables.meta)
+        run_id_at = RUN_ID_AT.get(table, _tick_id)
+        return [_Row(run_id_at(key), key) for key in keys[:limit]]
+
+    def _each(self, rows: list[_Row]) -> Iterator[_Row]:
+        return (row for row in self._ctx.each(rows, attrgetter("run_id")) if not self._ctx.is_quarantined(row.run_id))
+
+    def _check(self, rows: list[_Row], check: Callable[[Job, str, bytes], None]) -> None:
+        for run_id, key in self._each(rows):
+            if (job := self._ctx.job(job_id_of(run_id))) is not None:
+                check(job, run_id, key)
 
     def _first_of_each_job(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         cursor = self._ctx.transaction.cursor(db=self._ctx.tables.group_queue_by_job)
@@ -139,10 +170,8 @@ class _Scan:
         ctx = self._ctx
         if self._is_late(job, since_ms):
             known = read_error(ctx.transaction, ctx.tables.late_jobs, job.job_id)
-            cause = known or JobError(
-                run_id=run_id, at_ms=ctx.now_ms, reason=UNFIRED, detail=LOST_TICK_DETAILS[UNFIRED]
-            )
-            self.changes += store_late(ctx, job, known, cause)
+            cause = JobError(run_id=run_id, at_ms=ctx.now_ms, reason=UNFIRED, detail=LOST_TICK_DETAILS[UNFIRED])
+            mark_late(ctx, job, known or cause)
 
     def _is_late(self, job: Job, since_ms: int) -> bool:
         """Return whether the job has waited too long. After a pause or an outage, the nodes get that time again."""
@@ -156,13 +185,7 @@ class _Scan:
 
     @cached_property
     def _recovered_ms(self) -> int:
-        """The end of the last pause or outage, or 0."""
-        ctx = self._ctx
-        # A cluster whose work is stuck is idle, which can look like a short outage.
-        outages = [(item.since_ms, item.until_ms or 0) for item in read_outages(ctx.transaction, ctx.tables)]
-        outages_ms = [until_ms for from_ms, until_ms in outages if until_ms - from_ms > CLOCK_SKEW_MAX_MS]
-        ends_ms = [last_resume_ms(ctx.transaction, ctx.tables), *outages_ms]
-        return max((end_ms for end_ms in ends_ms if end_ms <= ctx.now_ms), default=0)
+        return recovered_ms(self._ctx)
 
 
 def _tick_id(key: bytes) -> str:

@@ -2,7 +2,7 @@
 
 from typing import Literal, get_args
 
-from statemachine.model.job_spec import DEFAULT_EVENTS, Notify
+from statemachine.model.job_spec import DEFAULT_EVENTS, LATE_DEFAULT_S, Notify
 from statemachine.model.limits import ERROR_LENGTH_MAX
 from statemachine.model.records import NOT_RETRYABLE, Job, JobError, JobStats, RollupEntry, RunState, SkipReason
 
@@ -21,6 +21,9 @@ UNFIRED = "unfired"
 """The reason given for a tick that was not fired, or a run that was not released."""
 UNREPORTED = "unreported"
 """The reason given for a claim whose node has not reported its start or its result."""
+CLUSTER_BEHIND = "cluster_behind"
+"""The reason given for a tick that waits while the cluster is behind. It is never stored (store/behind.py)."""
+CLUSTER_BEHIND_DETAIL = "the tick is due, but the cluster is behind"
 LOST_TICK_DETAILS = {
     SkipReason.DEADLINE.value: "the run was skipped because it did not start within start_deadline_s",
     SkipReason.MISFIRE.value: "a tick was missed and skipped",
@@ -45,6 +48,11 @@ def health_of(job: Job, stats: JobStats, *, is_late: bool) -> Health:
 
 def _is_paused_automatically(job: Job) -> bool:
     return (job.pause_reason or "").startswith(AUTOMATIC_PAUSE)
+
+
+def late_threshold_ms(notify: Notify | None) -> float:
+    """Return how long a run may wait before a job with these settings is late."""
+    return 1000 * (LATE_DEFAULT_S if notify is None else notify.late_s)
 
 
 def has_default_events(notify: Notify) -> bool:

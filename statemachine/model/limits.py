@@ -365,6 +365,12 @@ STALL_ROWS_MAX = 32
 """Claims, and parked runs, checked for a stall per maintenance step. A busy cluster always has some."""
 STALL_MIN_MS = 10_000
 """Minimum time before a tick or a claim has stalled, whatever `late_s` is. It exceeds a failover."""
+BEHIND_JOBS_MIN = 100
+"""Jobs that one step of a scan must find waiting for the cluster to be behind. It is well below LATE_ROWS_MAX."""
+BEHIND_CHECK_MS = 5_000
+"""Interval at which overdue ticks and timers are read while the cluster is behind."""
+BEHIND_KEPT_MS = 20_000
+"""Time for which the cluster stays behind after a scan last found it so. The last runs of the backlog end in it."""
 ALERT_CHECKS_MAX = 1024
 """Rows of `alert_timers` handled per maintenance step."""
 ALERT_RETRY_MS = 10_000

@@ -115,6 +115,7 @@ from statemachine.store.apply_context import (
     read_scheduling,
     read_timekeeping,
 )
+from statemachine.store.behind import read_behind
 from statemachine.store.checksums import Transaction
 from statemachine.store.deleted_names import deleted_ids
 from statemachine.store.deleted_versions import VersionedKind, deleted_version
@@ -820,8 +821,13 @@ class ReadView(TableReader):
         return read_stats(self._transaction, self._tables, job_id)
 
     def job_health(self, job: Job) -> Health:
-        """Return a live job's health. It lags like the statistics."""
+        """Return a live job's indexed health. It lags like the statistics."""
         return read_health(self._transaction, self._tables, job)
+
+    def behind_since_ms(self) -> int | None:
+        """Return since when the cluster has been behind, or None if it keeps up."""
+        behind = read_behind(self._transaction, self._tables)
+        return None if behind is None else behind.since_ms
 
     def last_error(self, job_id: str, health: Health, stats: JobStats) -> JobError | None:
         """Return why a job is late if that is its health, else its last failure, however old."""

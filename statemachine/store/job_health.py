@@ -12,8 +12,8 @@ from struct import Struct
 
 from msgspec.structs import replace
 
-from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, Health, follows_health, health_of
-from statemachine.model.job_spec import LATE_DEFAULT_S, Notify
+from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, Health, follows_health, health_of, late_threshold_ms
+from statemachine.model.job_spec import Notify
 from statemachine.model.records import Incident, Job, JobError, JobStats
 from statemachine.protocol.codec import decode_stats, decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
@@ -63,30 +63,22 @@ def read_health_counts(transaction: Transaction, tables: Tables, team: str | Non
 
 def late_after_ms(ctx: ApplyContext, job: Job) -> float:
     """Return how long a run may wait before its job is late."""
-    notify = ctx.notify_of(job)
-    return 1000 * (LATE_DEFAULT_S if notify is None else notify.late_s)
+    return late_threshold_ms(ctx.notify_of(job))
 
 
 def mark_late(ctx: ApplyContext, job: Job, cause: JobError) -> None:
     """Make a job late until the run in `cause` moves on. The newest such run is kept, because it moves on last."""
-    known = read_error(ctx.transaction, ctx.tables.late_jobs, job.job_id)
-    if changes := store_late(ctx, job, known, cause):
-        index_health(ctx, changes)
-
-
-def store_late(ctx: ApplyContext, job: Job, known: JobError | None, cause: JobError) -> list[HealthChange]:
-    """Like `mark_late`, given the job's row in `late_jobs`. The caller must pass the result to `index_health`."""
     transaction, tables = ctx.transaction, ctx.tables
+    known = read_error(transaction, tables.late_jobs, job.job_id)
     if known is not None and is_watched(ctx, job) and not read_stats(transaction, tables, job.job_id).told_failing:
         request_alert_check(ctx, job)  # The job may have been late before it had notification settings.
     if known is not None and known.missed is not None:
         cause = replace(cause, missed=known.missed)
     if known is None or (known.reason in LOST_TICK_DETAILS and known != cause) or known.run_id < cause.run_id:
         transaction.put(job.job_id.encode(), encode(cause), db=tables.late_jobs)
-    if known is not None:
-        return []
-    stats = read_stats(transaction, tables, job.job_id)
-    return [(job, health_of(job, stats, is_late=False), health_of(job, stats, is_late=True))]
+    if known is None:
+        stats = read_stats(transaction, tables, job.job_id)
+        index_health(ctx, [(job, health_of(job, stats, is_late=False), health_of(job, stats, is_late=True))])
 
 
 def clear_late(ctx: ApplyContext, job: Job) -> None:

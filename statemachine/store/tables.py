@@ -60,6 +60,7 @@ VERSIONS_KEY = b"cluster_versions"
 QUEUE_SAMPLED_KEY = b"queue_sampled"
 POSTPONED_KEY = b"postponed/"
 """Followed by a time and a scope whose parked runs exceeded the budget of an apply (runs/overlap/promotion.py)."""
+BEHIND_KEY = b"behind"
 STALLS_KEY = b"stalls/"
 """Followed by the name of a table: the key at which history/stalls.py continues."""
 _READ_DAMAGE: tuple[type[Exception], ...] = (

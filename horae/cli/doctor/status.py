@@ -16,7 +16,7 @@ lazy from horae_sdk import AsyncClient, NoQuorum
 
 UNHEALTHY = ("failing", "late", "quarantined")
 OUTCOMES = ("succeeded", "dead", "retried", "skipped", "cancelled")
-LATE_CODES = ("tick_overdue", "started_late")
+LATE_CODES = ("tick_overdue", "cluster_behind", "started_late")
 """The findings about late work that no job's health may show."""
 JOBS_SHOWN_MAX = 6
 CAUSE_LENGTH_MAX = 120

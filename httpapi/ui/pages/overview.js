@@ -22,7 +22,7 @@ const JOBS_SHOWN_MAX = 8;
 const RUNS_SHOWN_MAX = 6;
 const FINDINGS_SHOWN_MAX = 3;
 const SHOWN_ELSEWHERE = [...BANNER_CODES, "destination_unavailable", "jobs_late"];
-const LATE_CODES = ["tick_overdue", "started_late"];
+const LATE_CODES = ["tick_overdue", "cluster_behind", "started_late"];
 const UNHEALTHY = ["failing", "late", "quarantined"];
 const PERIOD = { name: "period", label: "Period", type: "select", options: [["", "Last hour"], ["24h", "Last 24 hours"]] };
 

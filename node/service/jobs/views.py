@@ -8,6 +8,7 @@ from node.interface.jobs import (
     JobCreated,
     JobView,
 )
+from node.policy.health import current_health
 from node.policy.make_up import report_missed
 from node.policy.pending_reasons import with_waiting_cause
 from node.policy.plans import next_tick_to_run, planned_due_ms
@@ -32,8 +33,9 @@ def job_view(view: ReadView, job: Job) -> JobView:
     except Exception as error:  # One broken job must not fail every list that contains it.
         contain("schedule", f"job {job.job_id}", error)
         next_ms = tick_ms = None
-    stats, health = view.job_stats(job.job_id), view.job_health(job)
-    cause = view.last_error(job.job_id, health, stats)
+    stats = view.job_stats(job.job_id)
+    health, delay = current_health(view, job)
+    cause = delay or view.last_error(job.job_id, health, stats)
     return JobView(
         job=job,
         next_run_ms=next_ms,

@@ -11,6 +11,7 @@ from itertools import chain, islice
 
 from node.interface.jobs import JobFilter, JobSort
 from node.interface.responses import LabelListResponse, LabelResponse
+from node.policy.health import current_health
 from node.service.core.paging import PAGE_BYTES_MAX, in_turns, invalid_cursor, stored_bytes
 from statemachine.model.limits import JOB_ID_LENGTH_MAX, NAME_SORTED_BYTES_MAX, TIME_MS_MAX
 from statemachine.model.records import Job
@@ -75,7 +76,7 @@ async def find_jobs(view: ReadView, where: JobFilter, sort: JobSort | None, plac
 def _matches(view: ReadView, where: JobFilter, job: Job) -> bool:
     return (
         where.fits(job)
-        and (not where.health or view.job_health(job) in where.health)
+        and (not where.health or current_health(view, job)[0] in where.health)
         and (where.finished is None or where.finished == _is_finished(view, job))
     )
 

@@ -1,9 +1,10 @@
 """Make a job late if one of its own runs blocks its ticks for unusually long."""
 
 from statemachine.model.health import WAITING, WAITING_DETAIL
-from statemachine.model.records import Job, JobError, Run, RunKind, SkipReason
+from statemachine.model.records import Job, JobError, Run, RunKind, RunState, SkipReason
 from statemachine.runs.scopes import active_ids
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.behind import is_behind
 from statemachine.store.job_health import late_after_ms, mark_late, read_stats
 from statemachine.store.keys import is_backfill_id, is_tick, overlap_scope, parse_run_id
 
@@ -29,6 +30,8 @@ def note_blocked(ctx: ApplyContext, job: Job, run: Run, blocker_id: str | None) 
         if is_backfill_id(blocker_id) and waited_ms >= late_after_ms(ctx, job):
             mark_late(ctx, job, JobError(run_id=blocker_id, at_ms=ctx.now_ms, reason=WAITING, detail=WAITING_DETAIL))
         return
+    if blocker.state is RunState.CLAIMED and is_behind(ctx):
+        return  # Its node has not reported a start, so it waits for the cluster.
     running_ms = ctx.now_ms - max(blocker.claimed_ms, blocker.release_ms)
     if running_ms >= late_after_ms(ctx, job) and running_ms > USUAL_FACTOR * _usual_ms(ctx, job):
         detail = "this run is taking unusually long, and blocks the next ticks"

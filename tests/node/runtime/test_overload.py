@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from chaos.recording.replica_state import runs_of
+from node.policy.health import current_health
 from node.policy.resources import TeamRequest
 from node.scheduling import ticker
 from node.telemetry.metrics import OVERDUE_AFTER_MS
@@ -96,3 +97,29 @@ def test_a_teams_own_backlog_is_no_error_of_the_cluster(cluster: MemoryCluster) 
 
     assert codes(None) == {"warning busy", "warning red"}
     assert (codes("red"), codes("other")) == ({"warning red"}, set())
+
+
+@pytest.mark.slow
+def test_a_cluster_that_is_behind_is_one_finding_and_its_jobs_read_as_late(cluster, monkeypatch) -> None:
+    monkeypatch.setattr("statemachine.store.behind.BEHIND_JOBS_MIN", JOBS)
+    service = cluster.serving[0].node.service
+    job_ids = [create(cluster, f"job-{n}", "red", 10, "1 * * * *", tz="UTC") for n in range(JOBS)]
+    punctual = create(cluster, "not-due", "red", 10, "30 * * * *", tz="UTC")
+
+    def shown(job_id: str) -> tuple[str, str | None]:
+        health, error = cluster.read(lambda view: current_health(view, view.job(job_id)))
+        return health, error and error.reason
+
+    def codes() -> list[str]:
+        return [one.code for one in cluster.wait_for(service.diagnosis.get()).findings]
+
+    with monkeypatch.context() as stuck:
+        stuck.setattr("statemachine.machine.dispatch", lambda _: None)
+        cluster.run(90)
+        assert (codes(), shown(job_ids[0])) == (["cluster_behind"], ("new", None))
+        cluster.run(40)
+        assert {shown(job_id) for job_id in job_ids} == {("late", "cluster_behind")}
+        assert (codes(), shown(punctual)) == (["cluster_behind"], ("new", None))
+    cluster.run(40)
+    assert "cluster_behind" not in codes()
+    assert "late" not in {shown(job_id)[0] for job_id in job_ids}
