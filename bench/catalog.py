@@ -10,6 +10,7 @@ from bench.large_table.benchmark import LargeTable
 from bench.many_workers import Workers
 from bench.mission.benchmark import Mission
 from bench.overload import Overload
+from bench.replay.benchmark import Replay
 from bench.sustained import Sustained
 
 HEADLINE = "realistic"
@@ -22,6 +23,7 @@ MAIN: dict[str, Benchmark] = {
     "bulk-create": Creates(jobs=100_000),
     "single-create": Creates(jobs=10_000, connections=32),
     "one-offs": OneOffs(),
+    "replay": Replay(),
 }
 """The benchmarks that take at most three minutes each."""
 BENCHMARKS: dict[str, Benchmark] = {

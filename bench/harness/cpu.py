@@ -71,11 +71,20 @@ def disk_bytes(cluster: LocalCluster) -> DiskBytes:
     read = written = 0
     for process in running_processes():
         if process.group in groups:
-            counts = dict(line.split() for line in _read(process.pid, "io").splitlines())
+            counts = _io_counts(process.pid)
             read += int(counts.get(b"read_bytes:", 0))
             if b"raft_process" in _read(process.pid, "cmdline"):
                 written += int(counts.get(b"wchar:", 0))
     return DiskBytes(read, written)
+
+
+def bytes_written() -> int:
+    """Return what this process has written to files since its start."""
+    return int(_io_counts(os.getpid())[b"wchar:"])
+
+
+def _io_counts(pid: int) -> dict[bytes, bytes]:
+    return dict(line.split() for line in _read(pid, "io").splitlines())
 
 
 def _read(pid: int, name: str) -> bytes:

@@ -13,14 +13,14 @@ from types import CodeType
 from typing import Any
 from unittest.mock import patch
 
+from bench.replay.cluster import Cluster
 from chaos.sim.environment.disk import SimulatedDisk
-from scripts.costs.cluster import Cluster
 from scripts.costs.rows import READS, WRITES, row_counts
 from tests.support.paths import ROOT
 
 CALLS, PAGES = "function calls", "pages written"
 LMDB_WRAPPERS = f"{ROOT}/scripts/costs/rows.py"
-HARNESS = (f"{ROOT}/chaos/", f"{ROOT}/scripts/", f"{ROOT}/tests/")
+HARNESS = (f"{ROOT}/bench/", f"{ROOT}/chaos/", f"{ROOT}/scripts/", f"{ROOT}/tests/")
 
 
 @dataclass

@@ -16,23 +16,20 @@ import node.archive.parquet.files  # noqa: F401 - preloaded, see `metered`
 from bench.harness.jobs import REALISTIC_SECRETS, realistic_fields, yearly_schedule
 from bench.large_table.generate import write_cluster
 from bench.mission.generate import DailyJobs, add_earlier_tick
+from bench.replay.cluster import EPOCH_MS, FIRST_TICK_S, READY_S, Cluster
 from chaos.sim.hosts.node import ARCHIVE
 from node.base.clock import rfc3339
 from node.base.config import ArchiveSettings
 from node.base.isolation import error_counts
 from node.cron.zones import load_all_zones
-from scripts.costs.cluster import EPOCH_MS, Cluster
 from scripts.costs.meter import Cost, metered
 from scripts.costs.rows import counting_rows
 
 Json = dict[str, Any]
 URL = "https://shop.example/callbacks"
-READY_S = 10
-"""Virtual time by which the cluster has a leader, sessions and buckets."""
 ARCHIVED_S = 60
 """Virtual time by which the runs are archived. That follows the cluster clock, which an idle log advances in steps."""
 CONNECTIONS = 32
-FIRST_TICK_S = EPOCH_MS // 1000 + 16
 SPARSE_MINUTES = 144
 SPARSE_JOBS = 400 * SPARSE_MINUTES
 
@@ -168,13 +165,8 @@ def _plain(number: int, **fields: Any) -> Json:
 
 
 def _create_in_batches(cluster: Cluster, jobs: Sequence[Json]) -> None:
-    async def create(turn: int) -> None:
-        share = jobs[turn :: len(cluster.nodes)]
-        body, headers = msgspec.json.Encoder().encode_lines(share), {"Content-Type": "application/x-ndjson"}
-        response = await cluster.request(turn, "POST", "/v1/jobs:batch", body, **headers)
-        assert response.body.count(b'"job_id"') == len(share), response.body[:500]
-
-    cluster.wait_for(*map(create, range(len(cluster.nodes))))
+    nodes = len(cluster.nodes)
+    cluster.wait_for(*(cluster.create_in_batch(turn, jobs[turn::nodes]) for turn in range(nodes)))
 
 
 def _create_singly(cluster: Cluster, jobs: Sequence[Json]) -> None:

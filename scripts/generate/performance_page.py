@@ -58,6 +58,10 @@ OVERLOAD = {
 RESOURCES = {
     "sustained": "A run takes {CPU per run, leader: Raft (µs)} µs of CPU time in the leader's Raft process, and "
     "{CPU per run (µs)} µs in the whole cluster",
+    "replay": "A member applies a run of a burst in {burst: apply (µs)} µs, and writes "
+    "{burst: writes of a member (KB)} KB. With jitter, it takes {jitter: apply (µs)} µs and "
+    "{jitter: writes of a member (KB)} KB, and in a backlog {backlog: apply (µs)} µs and "
+    "{backlog: writes of a member (KB)} KB. A task call takes {tasks: apply (µs)} µs",
     "large-table": "A member has {peak memory of a node (MB)} MB of memory and a {database of a node (GB)} GB database",
     "history": "The database levels off at {database file (MB)} MB",
     "history-pages": "An archived run takes {bytes per archived run} bytes",

@@ -3,11 +3,15 @@
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
+from bench.harness.api import Json
+from bench.replay.log import AppliedEntry
 from chaos.fuzz.api import Api, Response
 from chaos.sim.environment.virtual_loop import Process
 from chaos.sim.environment.world import World
@@ -20,6 +24,9 @@ from statemachine.machine import Machine
 
 EPOCH_MS = 1_796_003_984_000
 """16 s before 2026-11-30 02:00 UTC."""
+FIRST_TICK_S = EPOCH_MS // 1000 + 16
+READY_S = 10
+"""Virtual time by which the cluster has a leader, sessions and buckets."""
 NETWORK_S, COMMIT_S, RESPONSE_S = 0.0002, 0.002, 0.2
 
 
@@ -46,6 +53,11 @@ class Cluster:
         """The numbers of `entries` and `bytes` applied on all nodes, and of `attempts`."""
         return self.world.totals
 
+    @property
+    def log(self) -> Sequence[AppliedEntry]:
+        """The entries that the first node has applied."""
+        return self.world.logs[self.nodes[0].name]
+
     def run_until(self, at_s: float) -> None:
         assert at_s >= self.loop.time(), f"the workload needed {self.loop.time():.1f} s instead of {at_s} s"
         self.loop.run_until(at_s)
@@ -68,6 +80,12 @@ class Cluster:
         response: Response = await self.loop.create_task(request, context=node.process.context)
         assert response.ok, response
         return response
+
+    async def create_in_batch(self, turn: int, jobs: Sequence[Json]) -> None:
+        """Create jobs with one request, and assert that all are accepted."""
+        body, headers = msgspec.json.Encoder().encode_lines(jobs), {"Content-Type": "application/x-ndjson"}
+        response = await self.request(turn, "POST", "/v1/jobs:batch", body, **headers)
+        assert response.body.count(b'"job_id"') == len(jobs), response.body[:500]
 
 
 def _plan() -> Plan:
@@ -106,23 +124,28 @@ class _QuietWorld(World):
     def __init__(self, seed: int, plan: Plan) -> None:
         super().__init__(seed, plan)
         self.totals: Counter[str] = Counter()
+        self.logs: dict[str, list[AppliedEntry]] = {node: [] for node in self.members}
 
     def rng(self, purpose: str, *labels: object) -> random.Random:
         return _Steady(super().rng(purpose, *labels).random())
 
     def state_machine(self, node: str, environment: Any, charge: Callable[[], None]) -> Machine:
-        return _CountingMachine(environment, self.totals, charge)
+        return _CountingMachine(environment, self.totals, self.logs[node], charge)
 
 
 class _CountingMachine(Machine):
-    def __init__(self, environment: Any, totals: Counter[str], charge: Callable[[], None]) -> None:
+    def __init__(
+        self, environment: Any, totals: Counter[str], log: list[AppliedEntry], charge: Callable[[], None]
+    ) -> None:
         super().__init__(environment, lambda failure: totals.update(["failures"]))
         self._totals = totals
+        self._log = log
         self._charge = charge
 
     def apply(self, transaction: Any, *, index: int, proposal: Any) -> Any:
         self._charge()
         self._totals.update(entries=1, bytes=sum(map(len, proposal.commands)) if proposal else 0)
+        self._log.append(AppliedEntry(transaction.id(), index, proposal))
         return super().apply(transaction, index=index, proposal=proposal)
 
 
