@@ -4,6 +4,7 @@ Rows are sorted by team in memory. An index per team would avoid reading past a 
 """
 
 import heapq
+from collections import defaultdict
 
 from executor.base.fair_queue import FairQueue
 from raftlog.base.load import Load
@@ -25,6 +26,8 @@ TEAM_TICKS_MAX = 50_000
 """Rows queued per team. The rest stay in the index until a later scan."""
 TURN_COST = 64
 """Work done for one team before the next team's turn, measured in runs created."""
+FEW_TICKS_MAX = 16
+"""Queued rows up to which a team does not wait for the order on disk."""
 BELATED_EVERY = 8
 """While punctual ticks wait, one in this many is a late one, so that overload cannot hold those back for ever."""
 PROMOTED_MAX = 256
@@ -36,18 +39,76 @@ def settle_ms(load: Load) -> int:
     return SETTLE_MS + round(load.apply_lag_s * 1000)
 
 
-class DueQueue[Row: (DueTick, TimerDue)]:
-    """Per-team queues of due ticks or timers, so that one team's backlog does not delay another team.
+type _Heap[Row] = list[tuple[int, str, Row]]
+"""The rows of one team by time and ID, which is their order on disk. Heaps compare by their first rows."""
 
-    Teams take turns, and the earliest tick comes first within a team. Ticks of one instant are in order of job id.
+
+class _Slices[Row: (DueTick, TimerDue)]:
+    """The teams that have many rows. Their rows are merged into the order on disk, one *slice* after another.
+
+    A team's part of a slice is TURN_COST times the number of teams. Two teams thus alternate after 128 ticks, while the
+    burst of 200 teams is a single slice. Short turns for so many would give each tick pages of its own to rewrite.
     """
 
     def __init__(self) -> None:
-        self._turns: FairQueue[str, list[tuple[int, str, Row]]] = FairQueue(TURN_COST)
-        """The heap of each team, once for every tick in it."""
+        self.teams: set[str] = set()
+        self.is_sorted = True
+        """False once a row was added at the front of a team's heap."""
+        self._current: list[_Heap[Row]] = []
+        self._following: list[_Heap[Row]] = []
+        """The teams that have had their part of the current slice."""
+        self._spent: defaultdict[str, float] = defaultdict(float)
+
+    def add(self, team: str, heap: _Heap[Row]) -> None:
+        """Let a team join the current slice, until its heap is empty."""
+        self.teams.add(team)
+        heapq.heappush(self._current, heap)
+
+    def pop(self) -> Row:
+        """Remove the next row from its team's heap."""
+        heap = self._first_heap()
+        row = heapq.heappop(heap)[2]
+        if heap:
+            heapq.heapreplace(self._current, heap)
+        else:
+            heapq.heappop(self._current)
+            self.teams.remove(row.team)
+        if not self.teams:
+            self._spent.clear()
+        return row
+
+    def charge(self, team: str, cost: float) -> None:
+        self._spent[team] += cost
+
+    def _first_heap(self) -> _Heap[Row]:
+        while True:
+            if not self._current:
+                self._current, self._following, self.is_sorted = self._following, [], False
+                self._spent.clear()
+            if not self.is_sorted:
+                heapq.heapify(self._current)
+                self.is_sorted = True
+            heap = self._current[0]
+            if self._spent[heap[0][2].team] < TURN_COST * len(self.teams):
+                return heap
+            self._following.append(heapq.heappop(self._current))
+
+
+class DueQueue[Row: (DueTick, TimerDue)]:
+    """Per-team queues of due ticks or timers, so that one team's backlog does not delay another team.
+
+    Each team with few rows has a turn of its own. All other teams have one turn together, in which they share slices.
+    The earliest row comes first within a team.
+    """
+
+    def __init__(self) -> None:
+        self._heaps: dict[str, _Heap[Row]] = {}
+        self._turns: FairQueue[str | None, str | None] = FairQueue(TURN_COST)
+        """The flow of each row: its team, or None for the slices."""
+        self._slices: _Slices[Row] = _Slices()
+        self._popped_flow: str | None = None
         self.queued: set[Row] = set()
         self.has_overflowed = False
-        self.charge = self._turns.charge
 
     def __len__(self) -> int:
         return len(self.queued)
@@ -56,23 +117,44 @@ class DueQueue[Row: (DueTick, TimerDue)]:
         """Queue a tick, ignoring duplicates. If the team's queue is full, drop the tick unless it is the earliest."""
         if tick in self.queued:
             return
-        turns = self._turns.flows.get(tick.team)
-        heap = turns[0] if turns else []
-        if len(heap) < TEAM_TICKS_MAX:
-            self._turns.push(tick.team, heap)
-        else:
+        heap = self._heaps.setdefault(tick.team, [])
+        is_full = len(heap) >= TEAM_TICKS_MAX
+        if is_full:
             self.has_overflowed = True
             if tick[0] >= heap[0][0]:
                 return
             self.queued.remove(heap.pop()[2])
         heapq.heappush(heap, (tick[0], tick[2], tick))
         self.queued.add(tick)
+        if heap[0][2] is tick and tick.team in self._slices.teams:
+            self._slices.is_sorted = False
+        if not is_full:
+            self._add_turn(tick.team, heap)
+
+    def _add_turn(self, team: str, heap: _Heap[Row]) -> None:
+        if team in self._slices.teams:
+            self._turns.push(None, None)
+        elif len(heap) <= FEW_TICKS_MAX:
+            self._turns.push(team, team)
+        else:
+            self._turns.pop_flow(team)
+            self._turns.extend(None, [None] * len(heap))
+            self._slices.add(team, heap)
 
     def pop(self) -> Row:
-        """Remove the next tick of the team whose turn it is. The caller must `charge` its cost."""
-        tick = heapq.heappop(self._turns.pop(0))[2]
+        """Remove the next tick. The caller must `charge` its cost."""
+        flow = self._popped_flow = self._turns.pop(0)
+        tick = self._slices.pop() if flow is None else heapq.heappop(self._heaps[flow])[2]
+        if not self._heaps[tick.team]:
+            del self._heaps[tick.team]
         self.queued.remove(tick)
         return tick
+
+    def charge(self, team: str, cost: float) -> None:
+        """Record the cost of the tick that was removed last."""
+        self._turns.charge(self._popped_flow, cost)
+        if self._popped_flow is None:
+            self._slices.charge(team, cost)
 
 
 class UrgentTicks:
@@ -115,8 +197,7 @@ class UrgentTicks:
 class TickQueue:
     """The ticks that wait for a Fire. Teams take turns only with their urgent ticks.
 
-    The others are in order of time and job id, like most of the rows that a Fire writes. In the order of 200 teams'
-    turns, or of the index, each tick would rewrite pages of its own.
+    The others are all in order of time and job id, like most of the rows that a Fire writes.
 
     While there are both kinds, each gets half of the work. If early ticks had turns, the rest of a large team's burst
     would wait for the next burst of every other team. If they had no share, one team's backlog would keep all bursts

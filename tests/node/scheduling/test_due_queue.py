@@ -1,11 +1,12 @@
 """The order and the limit of the queue of due ticks."""
 
-from itertools import product
+import random
+from itertools import groupby, product
 from math import inf
 
 import pytest
 
-from node.scheduling.due_queue import TURN_COST, DueQueue, TickQueue
+from node.scheduling.due_queue import FEW_TICKS_MAX, TURN_COST, DueQueue, TickQueue
 from statemachine.queries.due_index import DueTick
 
 
@@ -29,8 +30,9 @@ def test_a_full_queue_takes_only_an_earlier_tick(
     assert ("".join(queue.pop().job_id for _ in range(len(queue))), queue.has_overflowed) == (order, has_overflowed)
 
 
-def queue_of(*ticks: tuple[int, str, str]) -> TickQueue:
+def queue_of(*ticks: tuple[int, str, str], urgent_until_ms: int = 0) -> TickQueue:
     queue = TickQueue()
+    queue.urgent_until_ms = urgent_until_ms
     for due_ms, job_id, team in ticks:
         queue.add(DueTick(due_ms, 0, job_id, 1, team, 0))
     return queue
@@ -61,6 +63,34 @@ def test_the_rest_of_a_burst_and_the_next_burst_get_half_each(late_teams: int, e
     assert sum(tick.due_ms == 10 for tick in taken[:2_000]) == 1_000
     assert sum(tick.due_ms == 10 for tick in taken[1_000:2_000]) > 300
     assert [tick.job_id for tick in taken if tick.due_ms > 10] == [job_id for _, job_id, _ in early]
+
+
+def backlog(team: str, count: int, due_ms: int = 10) -> list[tuple[int, str, str]]:
+    return [(due_ms, f"{team}-{number:05}", team) for number in range(count)]
+
+
+def test_the_backlog_of_many_teams_keeps_its_order_on_disk() -> None:
+    draw, weights = random.Random(1), [1 / rank for rank in range(1, 41)]
+    teams = draw.choices([f"team-{rank}" for rank in range(40)], weights, k=8_000)
+    ticks = [(draw.choice((10, 20)), f"{number:05}", team) for number, team in enumerate(teams)]
+    queue = queue_of(*draw.sample(ticks, len(ticks)), urgent_until_ms=20)
+    taken = [(tick.due_ms, tick.job_id, tick.team) for tick in drain(queue, 20)]
+    assert taken[:7_800] == sorted(ticks)[:7_800]  # Slices shrink as the teams run out of ticks.
+    assert sorted(taken) == sorted(ticks)
+
+
+def test_a_team_with_few_ticks_does_not_wait_for_the_backlog_of_many_teams() -> None:
+    late = [tick for number in range(50) for tick in backlog(f"team-{number}", 100)]
+    queue = queue_of(*late, *backlog("small", FEW_TICKS_MAX, 20), urgent_until_ms=20)
+    first = drain(queue, 20)[: TURN_COST + FEW_TICKS_MAX]
+    assert sum(tick.team == "small" for tick in first) == FEW_TICKS_MAX
+
+
+def test_two_large_teams_alternate_although_one_is_earlier() -> None:
+    taken = drain(queue_of(*backlog("early", 1_000), *backlog("late", 300, 20), urgent_until_ms=20), 20)
+    slices = [(team, len(list(ticks))) for team, ticks in groupby(tick.team for tick in taken)]
+    assert slices[:4] == [("early", 2 * TURN_COST), ("late", 2 * TURN_COST)] * 2
+    assert len(taken) == 1_300
 
 
 def test_an_urgent_tick_does_not_release_a_held_burst() -> None:
