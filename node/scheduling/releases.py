@@ -86,7 +86,7 @@ class Releases:
         if self._read_all_ms is not None and not self._read_all_ms <= now_ms < self._read_all_ms + delay_ms:
             self._start_pass(now_ms, view, owned)
         wake_ms = self._read(now_ms, view, owned)
-        size = load.batch_size(FIRE_RECORDS_MAX)  # A Release is short but costly, so bytes do not limit its entry.
+        size = FIRE_RECORDS_MAX  # A Release is short but costly, so bytes do not limit its entry.
         limit = min(load.batches() * size, self._in_flight_max)
         first_rejected = {job_id_of(timer.run_id): timer for timer in sorted(self._rejected, reverse=True)}
         releases: list[Release] = []

@@ -61,7 +61,7 @@ WAITED_MS = 10_000
 BACKLOG_FIRE_RUNS_MAX = 8
 """Runs that one Fire creates for a job during a backlog."""
 BACKLOG_MS = 1_000
-"""Delay before firing more ticks of a job that already has enough runs waiting."""
+"""The least delay before firing more ticks of a job that already has enough runs waiting."""
 ERROR_DELAY_MS = 60_000
 """Delay for a job whose schedule cannot be computed. It stays in the index and counts as overdue."""
 CLOCK_STEP_MS = 1_000
@@ -210,7 +210,11 @@ class Ticker:
 
     def _may_fire(self) -> bool:
         """Count records instead of commands, because a node that is short of CPU time fills less of a Fire per step."""
-        return self._records_in_flight < min(self.load.batches(), FIRES_MAX) * self.load.batch_size(FIRE_RECORDS_MAX)
+        return self._records_in_flight < min(self.load.batches(), FIRES_MAX) * self._fire_records_max()
+
+    def _fire_records_max(self) -> int:
+        """Return the size of a Fire. Once only one may be in flight, it grows, so that a lagging log gets cheaper."""
+        return FIRE_RECORDS_MAX if self.load.batches() > 1 else 2 * FIRE_RECORDS_MAX
 
     def _measure_rate(self, now_ms: int, events: Sequence[TickerEvent], buckets: int) -> None:
         """Measure the cluster's rate from this node's share. A Fire without a response indicates an outage instead."""
@@ -242,7 +246,8 @@ class Ticker:
             if code == "ok":
                 accepted.append(item)
                 continue
-            self._postpone((item.job_id, item.version, item.expected_ms), now_ms + _retry_ms(item, code))
+            delay_ms = self._backlog_delay_ms() if code == "backlog" else _retry_ms(item, code)
+            self._postpone((item.job_id, item.version, item.expected_ms), now_ms + delay_ms)
             if code in ("no_answer", "not_due"):  # It may have been fired, and only a scan finds the next tick.
                 self._read_from(item.next_ms or item.expected_ms)
         if accepted:
@@ -251,6 +256,10 @@ class Ticker:
     def _recheck_ms(self, ticks: int) -> int:
         """Return the time between two checks of this many waiting ticks. It grows with the load."""
         return ticks and ticks * RECHECK_EACH_MS * BATCHES_MAX // self.load.batches()
+
+    def _backlog_delay_ms(self) -> int:
+        """Return the delay for a job that has enough runs waiting. It grows with the number of such jobs."""
+        return min(BACKLOG_MS + self._recheck_ms(len(self._postponed)), WAITED_MS)
 
     def _postpone(self, key: TickKey, until_ms: int) -> None:
         heapq.heappush(self._postponed, (until_ms, key))
@@ -374,7 +383,7 @@ class Ticker:
         """Take ticks from the queue until one Fire is full or the step's time is up."""
         items: list[FireItem] = []
         memo: Memo = {}
-        records, records_max = 0, self.load.batch_size(FIRE_RECORDS_MAX)
+        records, records_max = 0, self._fire_records_max()
         while self._has_tick_to_fire() and len(items) < FIRE_ITEMS_MAX and records < records_max:
             started_s = self._monotonic()
             if started_s >= deadline_s:
@@ -424,8 +433,7 @@ class Ticker:
         if _is_skipped_by_resume(plan, tick.due_ms, self.scheduling.skip_until_ms):
             account = _skip_missed(plan, tick.due_ms, self.scheduling.skip_until_ms)
         elif self._must_defer(view, plan):
-            delay_ms = min(BACKLOG_MS + self._recheck_ms(len(self._postponed)), WAITED_MS)
-            self._postpone((tick.job_id, tick.version, tick.due_ms), now_ms + delay_ms)
+            self._postpone((tick.job_id, tick.version, tick.due_ms), now_ms + self._backlog_delay_ms())
             self._on_deferred()
             return None
         elif self._is_excused(view, plan, tick.due_ms):
@@ -535,8 +543,6 @@ def _records(fire: Fire) -> int:
 
 
 def _retry_ms(item: FireItem, code: str) -> int:
-    if code == "backlog":
-        return BACKLOG_MS
     if code == "malformed":
         logger.error("tick of job %s at %d was rejected as malformed", item.job_id, item.expected_ms)
         return ERROR_DELAY_MS

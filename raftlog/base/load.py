@@ -8,8 +8,6 @@ TARGET_LAG_S: Final = 0.5
 """Lag at which the node's own work is down to one batch in flight."""
 BATCHES_MAX: Final = 6
 """Batches in flight without load: enough to fill the pipeline, few enough for batches to form."""
-BATCH_SHARE_MIN: Final = 0.25
-"""The smallest part of a batch. Below it, the cost of an entry would no longer be small beside that of its commands."""
 
 
 class Load(NamedTuple):
@@ -31,14 +29,6 @@ class Load(NamedTuple):
         """Return how many batches a producer may have in flight: from BATCHES_MAX down to 1 at a lag of `target_s`."""
         lag_s = self.lag_s
         return BATCHES_MAX if lag_s * BATCHES_MAX <= target_s else ceil(target_s / lag_s)
-
-    def batch_size(self, full: int) -> int:
-        """Return the size of a batch, which is `full` unless even a single one takes twice the target lag.
-
-        The nodes are then starved of CPU time. Urgent commands wait while an entry is applied.
-        """
-        excess = (self.commit_s - self.extra_delay_s) / (2 * TARGET_LAG_S)
-        return full if excess <= 1 else ceil(full * max(1 / excess**2, BATCH_SHARE_MIN))
 
 
 class ApplyLag:

@@ -92,10 +92,10 @@ class _Queue:
         """Return the time until which the queued commands wait for more, as in Nagle's algorithm."""
         return self._linger_until_s if self.waiting_bytes < self._config.batch_bytes_max // 2 else float("-inf")
 
-    def take_batch(self, load: Load) -> list[PendingCommand]:
+    def take_batch(self) -> list[PendingCommand]:
         """Dequeue commands up to the size of a batch, or one larger command."""
         items: list[PendingCommand] = []
-        capacity = min(load.batch_size(self._config.batch_bytes_max), self._config.envelope_bytes_max - HEADER_BYTES)
+        capacity = min(self._config.batch_bytes_max, self._config.envelope_bytes_max - HEADER_BYTES)
         for _ in range(min(len(self.waiting), self._config.envelope_commands_max)):
             _, first = self.waiting.peek()
             size = len(first.command) + COMMAND_HEADER_BYTES
@@ -199,7 +199,7 @@ class Batcher:
             seq=self._last_seq,
             acknowledged=self._acknowledged(),
             lane=lane,
-            items=queue.take_batch(self.load),
+            items=queue.take_batch(),
             sent_s=now_s,
         )
         for waiting in batch.items:

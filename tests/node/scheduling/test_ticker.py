@@ -97,12 +97,20 @@ def backlog_of(jobs: int, expression: str, due_ms: int) -> State:
     return state
 
 
-@pytest.mark.parametrize(("load", "fires"), [(Load(), 3), (Load(commit_s=0.6), 1), (Load(apply_lag_s=0.6), 1)])
-def test_fewer_fires_are_in_flight_under_load(load: Load, fires: int) -> None:
+@pytest.mark.parametrize(
+    ("load", "sizes"),
+    [
+        (Load(), [256] * 3),
+        (Load(commit_s=0.3), [256] * 2),
+        (Load(commit_s=5), [512]),
+        (Load(apply_lag_s=0.6), [512]),
+    ],
+)
+def test_fires_are_fewer_and_larger_under_load(load: Load, sizes: list[int]) -> None:
     one = ticker()
     one.load = load
     step = one.step(BEGIN_MS, backlog_of(800, "0 * * * *", BEGIN_MS), OWNED)
-    assert (len(step.fires), step.more) == (fires, False)
+    assert ([len(fire.items) for fire in step.fires], step.more) == (sizes, False)
 
 
 def fire_for(one: Ticker, state: State, duration_ms: int) -> int:
@@ -137,6 +145,12 @@ def test_ticks_that_overflowed_do_not_wait_for_deferred_ones(monkeypatch: pytest
     state.add(job_of("last", "@every 1h"), BEGIN_MS)
     vars(state).update(outstanding_runs=lambda: BACKLOG_RUNS, is_tick_waiting=lambda job_id, _: job_id != "last")
     assert fire_for(ticker(), state, 1_500) == 1
+
+
+def test_refused_ticks_are_repeated_at_a_bounded_rate() -> None:
+    state = backlog_of(3_000, "0 * * * *", BEGIN_MS)
+    vars(state).update(apply=lambda fire: ["backlog"] * len(fire.items))
+    assert 3_000 < fire_for(ticker(), state, 5_000) < 3_000 + 5 * 700
 
 
 def test_a_lagging_replica_repeats_no_fire_and_continues_when_it_has_caught_up() -> None:

@@ -146,17 +146,16 @@ def test_full_lane_does_not_block_other_lanes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("load", "expected", "size"),
+    ("load", "expected"),
     [
-        (Load(commit_s=0.01), [6, 6, 6, 6], 32),
-        (Load(commit_s=0.3), [6, 2, 2, 1], 32),
-        (Load(commit_s=1), [6, 1, 1, 1], 32),
-        (Load(commit_s=5), [6, 1, 1, 1], 8),
-        (Load(commit_s=0.01, apply_lag_s=5), [6, 1, 1, 1], 32),
-        (Load(commit_s=2, extra_delay_s=3), [6, 6, 6, 6], 32),
+        (Load(commit_s=0.01), [6, 6, 6, 6]),
+        (Load(commit_s=0.3), [6, 2, 2, 1]),
+        (Load(commit_s=5), [6, 1, 1, 1]),
+        (Load(commit_s=0.01, apply_lag_s=5), [6, 1, 1, 1]),
+        (Load(commit_s=2, extra_delay_s=3), [6, 6, 6, 6]),
     ],
 )
-def test_load_reduces_the_number_of_batches_before_their_size(load: Load, expected: list[int], size: int) -> None:
+def test_load_reduces_the_number_of_batches_but_not_their_size(load: Load, expected: list[int]) -> None:
     batcher = batcher_with(b"first")
     batcher.load = load._replace(commit_s=0)
     batcher.resolve(next_of(batcher).seq, load.commit_s)
@@ -164,7 +163,7 @@ def test_load_reduces_the_number_of_batches_before_their_size(load: Load, expect
         batcher.add(bytes(1000), None, lane)
     batches = list(iter(lambda: batcher.next_batch(load.commit_s), None))
     assert [sum(batch.lane is lane for batch in batches) for lane in Lane] == expected
-    assert {len(batch.items) for batch in batches} == {size}
+    assert {len(batch.items) for batch in batches} == {32}
 
 
 def test_command_larger_than_all_allowed_batches_is_sent_alone() -> None:
