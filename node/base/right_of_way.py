@@ -1,7 +1,7 @@
-"""Let runs go before the work that can wait, such as archiving, a backup or firing a later burst.
+"""Let runs go before the work that can wait, such as archiving, a backup, a check or firing a later burst.
 
-That work shares the event loop, the log and often the cores with the runs. Once runs are late, teams take turns, and
-each run writes more pages. A cluster that has been pushed that far needs all of its capacity to catch up.
+That work shares the event loop, the log and often the cores with the runs. A cluster whose runs are late needs all of
+its capacity to catch up.
 """
 
 import asyncio
@@ -51,7 +51,14 @@ class RightOfWay:
         await self._is_free.wait()
 
     async def rest(self, worked_s: float) -> None:
-        """Like `wait`, but first sleep in proportion to the last step and to the load of the log."""
-        busy_share = (BATCHES_MAX - self._load().batches()) / (BATCHES_MAX - 1)
-        await asyncio.sleep(worked_s * REST_RATIO_MAX * busy_share)
+        """Like `wait`, but first sleep for `rest_s`."""
+        await asyncio.sleep(self.rest_s(worked_s))
         await self.wait()
+
+    def rest_s(self, worked_s: float) -> float:
+        """Return a rest in proportion to the last step and to the load of the log.
+
+        A scan that reads a few rows each second passes that second, and so becomes up to six times slower.
+        """
+        busy_share = (BATCHES_MAX - self._load().batches()) / (BATCHES_MAX - 1)
+        return worked_s * REST_RATIO_MAX * busy_share

@@ -11,6 +11,7 @@ from node.base.tasks import Tasks, Wakeup, until_next
 from node.base.wording import plural
 from node.leader.coordinator import Action, Coordinator, LeaderCommand
 from node.leader.pause_ends import PauseEnds
+from node.leader.repair import STEP_EVERY_S as REPAIR_EVERY_S
 from node.leader.repair import Repairer
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Lease, LogStatus, Role
@@ -115,9 +116,7 @@ class LeaderLoop(NodePart):
             elif not self._is_waking_groups and self._group_wait_s(view) is not None:
                 self._is_waking_groups = True
                 self._tasks.spawn(self._wake_groups())
-            # An idle cluster applies an entry every few seconds, and scans no more often than that.
-            is_new, self._repaired_index = view.applied_index() != self._repaired_index, view.applied_index()
-            repair = self._repairer.step(now_s, now_ms, view) if is_new else None
+            repair = self._scan_for_repairs(now_s, now_ms, view)
             if self._pause_ends.is_due(view, now_ms):
                 self._tasks.spawn(self._pause_ends.resume_all())
             if not self._is_walking and any(view.walked_jobs()):
@@ -132,6 +131,13 @@ class LeaderLoop(NodePart):
             self._tasks.spawn(self._confirm(action))
         if repair is not None:
             self._tasks.spawn(self._repair(repair))
+
+    def _scan_for_repairs(self, now_s: float, now_ms: int, view: ReadView) -> Repair | None:
+        # An idle cluster applies an entry every few seconds, and scans no more often than that.
+        if view.applied_index() == self._repaired_index or self._right_of_way.is_held:
+            return None
+        self._repaired_index = view.applied_index()
+        return self._repairer.step(now_s, now_ms, view, self._right_of_way.rest_s(REPAIR_EVERY_S))
 
     def _group_wait_s(self, view: ReadView) -> float | None:
         """Return the seconds until a group needs a dispatch, or None if the next step is early enough."""

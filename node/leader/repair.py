@@ -70,17 +70,17 @@ class Repairer:
         """Record that the proposed repair completed or failed."""
         self._is_idle = True
 
-    def step(self, now_s: float, now_ms: int, view: ReadView) -> Repair | None:
+    def step(self, now_s: float, now_ms: int, view: ReadView, rest_s: float = 0.0) -> Repair | None:
         """Return a repair command, if one is needed and none is in flight.
 
-        `now_s` is CLOCK_BOOTTIME; `now_ms` is the wall clock, for the timestamp.
+        `now_s` is CLOCK_BOOTTIME; `now_ms` is the wall clock, for the timestamp. `rest_s` delays the next step.
         """
         if self._start_s is None or now_s - self._last_s > STALLED_S:
             self._start_s = now_s + START_DELAY_S
         self._last_s = now_s
         if now_s < max(self._start_s, self._next_s) or not self._is_idle:
             return None
-        self._next_s = now_s + STEP_EVERY_S
+        self._next_s = now_s + STEP_EVERY_S + rest_s
         clock_ms = view.clock_ms()
         items = [] if clock_ms is None else self._scan(now_s, clock_ms, view)
         if not items:

@@ -216,6 +216,7 @@ class TickCheckLoop(NodePart):
     async def run(self) -> None:
         while True:
             sleep_s = await self.step()
+            await self._right_of_way.rest(sleep_s)
             await asyncio.sleep(until_next(sleep_s) if sleep_s == STEP_EVERY_S else sleep_s)
 
     async def step(self) -> float:

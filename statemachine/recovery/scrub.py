@@ -6,6 +6,7 @@ needs no long read transaction, and resumes after a restart. It changes only the
 """
 
 from statemachine.store.apply_context import read_clock_ms
+from statemachine.store.behind import read_behind
 from statemachine.store.checksums import SUM_MODULUS, Table, Transaction
 from statemachine.store.tables import TABLE_NAMES, pages_of
 
@@ -15,6 +16,8 @@ ROW_OVERHEAD_BYTES = 64
 STEP_EVERY_MS = 800
 STEPS_MERGED_MAX = 10
 """Steps that one entry makes up for, because an idle cluster logs one only every few seconds."""
+BEHIND_SLOWDOWN = 6
+"""Factor by which the scrub is slower while the cluster is behind, and needs the page cache for its runs."""
 PAUSE_MS = 10_000
 """Time between the end of a scrub and the start of the next."""
 START_PAGES_MAX = 4096
@@ -27,6 +30,10 @@ def scrub_if_due(transaction: Transaction) -> None:
     if now_ms is None or abs(now_ms - ledger.scrub_step_ms) < (STEP_EVERY_MS if ledger.scrub_table else PAUSE_MS):
         return
     steps = min(abs(now_ms - ledger.scrub_step_ms) // STEP_EVERY_MS, STEPS_MERGED_MAX) if ledger.scrub_table else 1
+    if ledger.scrub_table and read_behind(transaction, transaction.tables) is not None:
+        steps //= BEHIND_SLOWDOWN
+        if not steps:
+            return
     ledger.scrub_step_ms, bytes_left = now_ms, steps * STEP_BYTES
     first = TABLE_NAMES.index(ledger.scrub_table) if ledger.scrub_table in TABLE_NAMES else 0
     for name in TABLE_NAMES[first:]:

@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
+from node.base.context import NodeContext
+from node.base.right_of_way import RightOfWay
 from node.leader.loop import LeaderLoop
 from node.leader.repair import (
     PROPOSED_MAX,
@@ -18,6 +20,7 @@ from node.leader.repair import (
 )
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Role
+from raftlog.base.load import Load
 from statemachine.model.limits import REPAIR_AFTER_MS, REPAIR_ITEMS_MAX
 from statemachine.model.records import BUCKETS, AttemptOutcome, Job, RunState
 from statemachine.model.targets import NoopTarget
@@ -35,7 +38,7 @@ from statemachine.protocol.commands import (
 )
 from statemachine.repair.defects import RepairScan
 from statemachine.store.keys import U64
-from tests.support.node.fixtures import LiveNode
+from tests.support.node.fixtures import CONFIG, LiveNode
 from tests.support.node.leader import loop_of, open_session, run_step
 
 TABLES: tuple[RepairTable, ...] = RepairTable.__args__
@@ -251,6 +254,24 @@ async def test_unreleased_retry_is_repaired_logged_and_counted(
     assert [(record.levelname, vars(record).get("run_id")) for record in caplog.records] == [("WARNING", run_id)]
     text = idle.service.cluster.metrics_text()[0].decode()
     assert 'horae_runs_healed_total{what="timer"} 1.0' in text and 'horae_runs_healed_total{what="claim"} 0.0' in text
+
+
+@pytest.mark.parametrize(("lag_s", "held_s", "scans"), [(0.0, 0, 18), (9.0, 0, 3), (0.0, 18, 8)])
+async def test_the_scan_rests_under_lag_and_in_a_burst_but_not_for_ever(
+    idle: LiveNode, monkeypatch: pytest.MonkeyPatch, lag_s: float, held_s: int, scans: int
+) -> None:
+    monkeypatch.setattr("node.leader.repair.START_DELAY_S", 0)
+    scanned = []
+    monkeypatch.setattr(Repairer, "_scan", lambda _, now_s, *rest: scanned.append(now_s))
+    await failed_run(idle)
+    way = RightOfWay(idle.clock.boottime, lambda: Load(commit_s=lag_s))
+    loop = LeaderLoop(NodeContext(CONFIG, idle.log, idle.reader, idle.clock, way))
+    for second in range(18):
+        idle.clock.ahead_s += 1.001
+        way.update(is_sending=second < held_s)
+        renew(idle)
+        await run_step(loop)
+    assert len(scanned) == scans
 
 
 @pytest.mark.slow

@@ -16,6 +16,7 @@ from node.cron import schedule, tzif, zones
 from node.cron.schedule import instant_text
 from node.leader import tick_check
 from node.policy.excluded_days import excluded_days
+from raftlog.base.load import Load
 from statemachine.model.records import FINAL_STATES, Job, RunState
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
@@ -446,3 +447,11 @@ def test_a_new_cluster_records_its_basis_without_a_full_pass(tmp_path: Path, cap
         new.run(3)
         assert new.read(lambda view: view.tick_index().last_check()) is not None
     assert [record for record in caplog.records if record.name == "node.leader.tick_check"] == []
+
+
+def test_the_check_rests_under_lag_but_not_for_ever(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = []
+    monkeypatch.setattr(tick_check.TickScan, "step", lambda _, now_ms, *rest: steps.append(now_ms))
+    monkeypatch.setattr(type(cluster.serving[0]), "load", Load(commit_s=1.0))
+    cluster.run(20)
+    assert 2 <= len(steps) <= 4

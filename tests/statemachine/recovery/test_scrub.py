@@ -9,6 +9,8 @@ from statemachine.machine import Machine
 from statemachine.recovery import scrub
 from statemachine.store.checksums import Ledger
 from statemachine.store.errors import CorruptState
+from statemachine.store.keys import U64
+from statemachine.store.tables import BEHIND_KEY
 from tests.support.statemachine.corruption import raw_table
 from tests.support.statemachine.driver import NOW_MS, Driver
 
@@ -56,6 +58,16 @@ def test_a_scrub_takes_bounded_steps_and_then_pauses(state: Scrubbed) -> None:
         state.renew()
     assert state.ledger.scrub_step_ms == state.ledger.scrubbed_ms == finished
     state.finish_scrub()
+
+
+def test_the_scrub_slows_down_while_the_cluster_is_behind(state: Scrubbed) -> None:
+    with state.driver.machine.begin(write=True) as transaction:
+        transaction.put(BEHIND_KEY, U64.pack(NOW_MS) * 2, db=transaction.tables.meta)
+    steps_ms = set()
+    for _ in range(16):
+        state.renew()
+        steps_ms.add(state.ledger.scrub_step_ms - NOW_MS)
+    assert sorted(steps_ms) == [0, 5_000, 10_000, 15_000]
 
 
 @pytest.mark.slow
