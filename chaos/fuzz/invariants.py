@@ -10,6 +10,7 @@ from statemachine.dead.causes import dead_run_of
 from statemachine.dead.index import GroupKey
 from statemachine.history.rollup import with_rollup_entry
 from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, WRONG_NEXT_TICK
+from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import (
     DISCONNECTED,
     FINAL_STATES,
@@ -22,6 +23,7 @@ from statemachine.model.records import (
     WaitsFor,
 )
 from statemachine.model.targets import TARGET_TYPES, TaskTarget
+from statemachine.model.timing import timing_digest
 from statemachine.model.workers import WorkerSession
 from statemachine.protocol.codec import (
     decode_backfill,
@@ -331,7 +333,7 @@ def check_usage(driver: Driver, runs: dict[str, Run]) -> None:
 
 
 def check_due_index(driver: Driver) -> None:
-    """Check that the due index has at most one entry per job, at the job's next tick."""
+    """Check that the due index has at most one entry per job, at the job's next tick and with its timing."""
     places = [split_due_key(key) for key in driver.table("due")]
     ticks = {job_id: due_ms for due_ms, _, job_id in places}
     assert len(ticks) == len(places)
@@ -342,6 +344,8 @@ def check_due_index(driver: Driver) -> None:
             job.job_id: ticks.get(job.job_id) for job in jobs
         }
         assert set(ticks) <= {job.job_id for job in jobs}
+        timings = {job.job_id: timing_digest(job) for job in jobs}
+        assert all(tick.timing in (b"", timings[tick.job_id]) for tick in view.due_until(TIME_MS_MAX))
 
 
 def check_dead_list(driver: Driver, runs: dict[str, Run]) -> None:

@@ -39,6 +39,7 @@ __all__ = [
     "parse_run_at",
     "pin_tzdata",
     "stable_jitter_ms",
+    "uses_hash",
 ]
 
 ONE_OFF_CACHE_SIZE = 256
@@ -197,11 +198,12 @@ def _compile_one_off(spec: ScheduleSpec) -> Schedule:
 @lru_cache(maxsize=SCHEDULE_CACHE_SIZE)
 def _compile_cached(spec: ScheduleSpec) -> Schedule | None:
     """Return the schedule that all jobs with this spec have, or None if it depends on the job."""
-    return None if _uses_hash(spec.expressions) else _compile(spec, "")
+    return None if uses_hash(spec.expressions) else _compile(spec, "")
 
 
 @lru_cache(maxsize=SCHEDULE_CACHE_SIZE)
-def _uses_hash(expressions: tuple[str, ...]) -> bool:
+def uses_hash(expressions: tuple[str, ...]) -> bool:
+    """Return whether an expression has an `H`, so that its ticks depend on the job's seed."""
     parsed = _parse_all(expressions)
     return any(isinstance(item, Hashed) for cron in parsed if isinstance(cron, Cron) for f in cron for item in f.items)
 

@@ -5,20 +5,19 @@ from dataclasses import dataclass, replace
 
 from msgspec import structs
 
-from node.cron.schedule import ScheduleSpec
-from node.policy.default_grace import missing_grace_s, with_short_default_grace
+from node.cron.schedule import ScheduleSpec, uses_hash
+from node.policy.default_grace import with_short_default_grace
 from node.policy.excluded_days import FOREVER_MS, ExcludedDays, excluded_days, next_allowed
 from node.policy.moved_ticks import MovingSpec
 from node.policy.timeline import Timeline, earlier_spec, has_jitter, spec_of, timeline_of
 from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
+from statemachine.model.timing import timing_digest, timing_of
+from statemachine.queries.due_index import DueTick
 from statemachine.queries.read_view import ReadView
 
-PLANS_KEPT_MAX = 50_000
-PLANS_TURNOVER = 8
-"""A full cache is emptied once it has refused this many times its size. Evicting at once would leave no hit if a few
-more jobs take turns than fit.
-"""
+PLANS_KEPT_MAX = 8_192
+"""Timings with a cached plan. One that is dropped only costs reading a job again."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -26,7 +25,10 @@ class Plan:
     """All that decides a job's ticks."""
 
     job: Job
-    """The job without its target, args, labels and notify settings, which can be large."""
+    """The job without its target, args, labels and notify settings, which can be large.
+
+    In a plan from the cache, it may have nothing but the job's timing (statemachine/model/timing.py).
+    """
     timeline: Timeline
     excluded: ExcludedDays | None = None
     """The days on which the job's calendars excluded ticks when the plan was last refreshed."""
@@ -93,43 +95,32 @@ def next_tick_to_run(view: ReadView, job: Job) -> int | None:
 
 
 class PlanCache:
-    """Cache of plans by job and version."""
+    """Cache of plans by the digest of their timing, so that jobs with the same timing share one."""
 
     def __init__(self) -> None:
-        self._plans: dict[str, Plan] = {}
-        self._refused = 0
+        self._plans: dict[bytes, Plan] = {}
 
-    def plan(self, view: ReadView, job_id: str, version: int) -> Plan | None:
-        """Return the plan for a job version, or None if the job was deleted or has another version."""
-        cached = self._plans.get(job_id)
-        if cached is not None and cached.job.version == version:
-            return self._refresh_exclusions(view, cached)
-        job = view.job(job_id)
-        if job is None or job.deleted_ms is not None or job.version != version:
-            return None
-        plan = make_plan(view, job)
-        self._store(plan)
+    def plan(self, view: ReadView, tick: DueTick) -> Plan | None:
+        """Return the plan for a tick, or None if its job had to be read, and is deleted or has another version."""
+        timing = tick.timing
+        if timing not in self._plans:
+            job = view.job(tick.job_id)
+            if job is None or job.deleted_ms is not None or job.version != tick.version:
+                return None
+            timing = timing_digest(job)  # A row from before cluster version 8 has none.
+            if not timing:
+                return make_plan(view, job)
+            if timing not in self._plans:
+                self._store(timing, make_plan(view, timing_of(job)))
+        plan = self._plans[timing]
+        if plan.job.jitter_s or uses_hash(plan.job.expressions):  # These depend on the job's ID.
+            return make_plan(view, structs.replace(plan.job, job_id=tick.job_id))
+        # A calendar's change applies to every tick that has not fired yet.
+        if plan.job.exclude_calendars and plan.excluded is not _excluded_ticks(view, plan.job):
+            plan = self._plans[timing] = make_plan(view, plan.job)
         return plan
 
-    def _refresh_exclusions(self, view: ReadView, plan: Plan) -> Plan:
-        """Refresh the exclusions, because a calendar change applies to every tick that has not fired yet."""
-        if not plan.job.exclude_calendars:
-            return plan
-        excluded = _excluded_ticks(view, plan.job)
-        if plan.excluded is not excluded:
-            plan = make_plan(view, plan.job)
-            self._store(plan)
-        return plan
-
-    def _store(self, plan: Plan) -> None:
-        if plan.job.run_at_ms is not None:  # A one-off job fires once, and would only crowd out recurring ones.
-            return
-        if missing_grace_s(plan.job, plan.timeline.ticks) is not None:  # The leader adds it without a new version.
-            return
-        if len(self._plans) < PLANS_KEPT_MAX or plan.job.job_id in self._plans:
-            self._plans[plan.job.job_id] = plan
-            return
-        self._refused += 1
-        if self._refused >= PLANS_TURNOVER * PLANS_KEPT_MAX:
+    def _store(self, timing: bytes, plan: Plan) -> None:
+        if len(self._plans) >= PLANS_KEPT_MAX:
             self._plans.clear()
-            self._refused = 0
+        self._plans[timing] = plan

@@ -14,6 +14,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
 
+from msgspec.structs import replace
+
 from executor.base import watchdog
 from node.base.config import COVER_MS, NodeConfig
 from node.base.isolation import contain
@@ -58,6 +60,8 @@ BACKLOG_RUNS = 10_000
 """Queued and claimed runs in the cluster from which ticks may be deferred."""
 WAITED_MS = 10_000
 """Time after its release at which an unstarted run defers its job's ticks. Longer than a failover takes."""
+DEFERRED_GAP_S = 3_600
+"""Time between ticks from which a job is never deferred. It adds few runs, and the check would read cold pages."""
 BACKLOG_FIRE_RUNS_MAX = 8
 """Runs that one Fire creates for a job during a backlog."""
 BACKLOG_MS = 1_000
@@ -423,20 +427,20 @@ class Ticker:
     def _item(
         self, now_ms: int, horizon_ms: int, view: ReadView, tick: DueTick, epoch: int, memo: Memo
     ) -> FireItem | None:
-        plan = self._plans.plan(view, tick.job_id, tick.version)
+        plan = self._plans.plan(view, tick)
         if plan is None:
             # A newer version may have the same next tick.
             self._pending.remove((tick.job_id, tick.version, tick.due_ms))
             return None
         if tick.due_ms < self._past_ms - BELATED_AFTER_MS:
             plan = with_grace_at(plan, self._past_ms)
-        if _is_skipped_by_resume(plan, tick.due_ms, self.scheduling.skip_until_ms):
+        if _is_skipped_by_resume(view, plan, tick, self.scheduling.skip_until_ms):
             account = _skip_missed(plan, tick.due_ms, self.scheduling.skip_until_ms)
-        elif self._must_defer(view, plan):
+        elif self._must_defer(view, plan, tick.job_id):
             self._postpone((tick.job_id, tick.version, tick.due_ms), now_ms + self._backlog_delay_ms())
             self._on_deferred()
             return None
-        elif self._is_excused(view, plan, tick.due_ms):
+        elif self._is_excused(view, plan, tick):
             # Fire only this tick, as if it were on time. The job's later ticks then have a run before them.
             account = _account(plan, tick.due_ms, tick.due_ms, tick.due_ms, 1, memo)
         else:
@@ -458,26 +462,26 @@ class Ticker:
             next_ms=account.next_ms,
         )
 
-    def _must_defer(self, view: ReadView, plan: Plan) -> bool:
+    def _must_defer(self, view: ReadView, plan: Plan, job_id: str) -> bool:
         """Apply backpressure: during a large backlog, a job whose earlier run still waits gets no further runs.
 
         Its ticks stay in the `due` index, where they cost nothing, and its misfire policy applies when they are fired.
         The backlog is therefore bounded by a few runs per job. A job without a waiting run is never deferred, so a
         single burst of any size runs completely, and so do the jobs of teams that the backlog does not affect.
         """
-        return self._has_backlog and view.is_tick_waiting(
-            plan.job.job_id, plan.timeline.due_until_ms(self._past_ms - WAITED_MS)
-        )
+        if not self._has_backlog or (plan.timeline.ticks.shortest_gap_s or inf) >= DEFERRED_GAP_S:
+            return False
+        return view.is_tick_waiting(job_id, plan.timeline.due_until_ms(self._past_ms - WAITED_MS))
 
-    def _is_excused(self, view: ReadView, plan: Plan, due_ms: int) -> bool:
+    def _is_excused(self, view: ReadView, plan: Plan, tick: DueTick) -> bool:
         """Return whether a tick is beyond its grace period, but must run because only Horae has delayed it."""
-        job = plan.job
-        now_ms = self._past_ms
+        due_ms, now_ms, grace_s = tick.due_ms, self._past_ms, plan.job.misfire_grace_s
         if due_ms >= now_ms:
             return False
         release_ms = plan.timeline.due_ms(due_ms)
-        if now_ms - release_ms <= job.misfire_grace_s * 1000:
+        if now_ms - release_ms <= grace_s * 1000 or (job := view.job(tick.job_id)) is None:
             return False
+        job = replace(job, misfire_grace_s=grace_s)
         if _is_excused_by_conversion(job, release_ms, now_ms, self.scheduling.downtime):
             return True
         if self._interruptions is None:
@@ -527,9 +531,12 @@ def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, runs_max: int,
     return account
 
 
-def _is_skipped_by_resume(plan: Plan, tick_ms: int, resumed_ms: int) -> bool:
+def _is_skipped_by_resume(view: ReadView, plan: Plan, tick: DueTick, resumed_ms: int) -> bool:
     """Return whether the tick was due when the cluster was resumed with `skip_missed`."""
-    return max(tick_ms, plan.job.updated_ms) <= resumed_ms and plan.timeline.due_ms(tick_ms) <= resumed_ms
+    if tick.due_ms > resumed_ms or plan.timeline.due_ms(tick.due_ms) > resumed_ms:
+        return False
+    job = view.job(tick.job_id)
+    return job is not None and job.updated_ms <= resumed_ms
 
 
 def _skip_missed(plan: Plan, tick_ms: int, resumed_ms: int) -> Account:

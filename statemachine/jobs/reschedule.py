@@ -71,6 +71,8 @@ def _apply(ctx: ApplyContext, item: RescheduleItem) -> str:
     if item.default_grace_s is not None:
         job = replace(job, misfire_grace_s=item.default_grace_s, has_long_default_grace=True)
         ctx.put_job(job)
+        if (due_ms := next_tick(ctx.transaction, ctx.tables, job)) is not None:
+            set_next_due(ctx, job, due_ms)  # The grace is part of the row's timing.
     if item.action in ("move", "rewind"):
         job, stored_ms = _correct(ctx, job, item), item.next_ms
     _redate_runs(ctx, job, item, stored_ms)

@@ -915,6 +915,8 @@ class DueEntry(Record, frozen=True, kw_only=True):
     """The job version that this tick belongs to."""
     team: str = ""
     """Lets the ticker queue ticks per team without reading their jobs."""
+    timing: Annotated[bytes, since(8)] = b""
+    """The digest of the job's timing (model/timing.py). Without one, the ticker reads the job."""
 
 
 class TickCheck(Record, frozen=True, kw_only=True):

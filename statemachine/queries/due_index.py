@@ -31,6 +31,7 @@ class DueTick(NamedTuple):
     version: int
     team: str
     bucket: int
+    timing: bytes = b""
 
 
 class Sample(NamedTuple):
@@ -68,14 +69,14 @@ class DueIndex(TableReader):
         for place, value in rows_until(self._transaction, self._tables.due, until_ms, limit, after):
             entry = decode(value)
             bucket = crc32(place[2].encode()) % BUCKETS  # A scan would only evict the cache of `bucket_of`.
-            yield DueTick._make((*place, entry.version, entry.team, bucket))
+            yield DueTick._make((*place, entry.version, entry.team, bucket, entry.timing))
 
     def tick(self, job_id: str, due_ms: int) -> DueTick | None:
         """Return the job's next tick if it is at `due_ms`, or else None."""
         entry = self._transaction.read(tick_key(due_ms, job_id), self._tables.due, decode_due)
         if entry is None:
             return None
-        return DueTick(due_ms, stripe_of(job_id), job_id, entry.version, entry.team, bucket_of(job_id))
+        return DueTick(due_ms, stripe_of(job_id), job_id, entry.version, entry.team, bucket_of(job_id), entry.timing)
 
     def next_instant_ms(self, after_ms: int, until_ms: int) -> int | None:
         """Return the first time after `after_ms` at which a tick is due, or None if that is later than `until_ms`."""

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from statemachine.model.limits import BURST_AHEAD_MAX_MS, FIRE_AHEAD_MAX_MS
 from statemachine.model.records import DueEntry, Job, RollupEntry, Run, RunState, SkipReason
+from statemachine.model.timing import timing_digest
 from statemachine.protocol.codec import decode_job, decode_run, encode
 from statemachine.protocol.events import DueChanged
 from statemachine.store.apply_context import ApplyContext
@@ -107,20 +108,19 @@ def last_version(transaction: Transaction, tables: Tables, job_id: str) -> Job |
 def set_next_due(ctx: ApplyContext, job: Job, due_ms: int) -> None:
     """Add the job's next tick to the `due` index."""
     key = tick_key(due_ms, job.job_id)
-    ctx.transaction.put(key, _due_value(job.version, job.team, ctx.version), db=ctx.tables.due)
+    ctx.transaction.put(key, _due_value(job.version, job.team, timing_digest(job), ctx.version), db=ctx.tables.due)
 
 
 @lru_cache(maxsize=1024)
-def _due_value(job_version: int, team: str, _cluster_version: int) -> bytes:
-    return encode(DueEntry(version=job_version, team=team))
+def _due_value(job_version: int, team: str, timing: bytes, _cluster_version: int) -> bytes:
+    return encode(DueEntry(version=job_version, team=team, timing=timing))
 
 
 def set_first_ticks(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
     """Add the first tick of each new job to the `due` index."""
     keys = [tick_key(job.first_due_ms, job.job_id) for job in jobs if job.first_due_ms is not None]
-    teams = [job.team for job in jobs if job.first_due_ms is not None]
-    values = {team: _due_value(1, team, ctx.version) for team in dict.fromkeys(teams)}
-    ctx.transaction.insert_all(keys, list(map(values.__getitem__, teams)), db=ctx.tables.due)
+    values = [_due_value(1, job.team, timing_digest(job), ctx.version) for job in jobs if job.first_due_ms is not None]
+    ctx.transaction.insert_all(keys, values, db=ctx.tables.due)
 
 
 def clear_next_due(ctx: ApplyContext, job: Job) -> None:

@@ -8,10 +8,11 @@ from msgspec.structs import replace
 
 from node.base.config import NodeConfig
 from node.cron.schedule import SCHEDULE_CACHE_SIZE, ScheduleSpec, compile_schedule
-from node.policy.plans import PLANS_TURNOVER, PlanCache
+from node.policy.plans import PlanCache
 from node.runner import assignment
 from node.runner.target_secrets import CachedSecrets
 from statemachine.dispatch.dispatcher import claim_event
+from statemachine.model.limits import TIME_MS_MAX
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
 from tests.support.node.runner import NO_SECRETS
@@ -21,7 +22,9 @@ ARGS_BYTES = 60_000
 
 async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(assignment, "DEFINITION_BYTES_MAX", 3 * ARGS_BYTES)
-    requests = [job_request(name=f"job-{number}", schedule="@every 1h", args="x" * ARGS_BYTES) for number in range(20)]
+    requests = [
+        job_request(name=f"job-{hour}", schedule=f"@every {hour + 1}h", args="x" * ARGS_BYTES) for hour in range(20)
+    ]
     job_ids = [(await idle.service.jobs.create(item)).job_id for item in requests]
     for job_id in job_ids:
         await idle.service.jobs.run_now(job_id)
@@ -37,20 +40,11 @@ async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.Monke
             for job_id in job_ids:
                 run = view.runs_of_job(job_id).items[0]
                 assert works.build(view, claim_event(replace(run, session=1))) is not None
-                assert plans.plan(view, job_id, 1) is not None
+            assert all(plans.plan(view, tick) for tick in view.due_until(TIME_MS_MAX))
         retained_bytes, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
     assert retained_bytes < 10 * ARGS_BYTES
-
-
-async def test_only_recurring_plans_are_cached(idle: LiveNode) -> None:
-    once = await idle.service.jobs.create(job_request(name="once", schedule=None, run_in=3600))
-    hourly = await idle.service.jobs.create(job_request(name="hourly", schedule="@every 1h"))
-    plans = PlanCache()
-    with idle.read_view() as view:
-        assert plans.plan(view, hourly.job_id, 1) is plans.plan(view, hourly.job_id, 1)
-        assert plans.plan(view, once.job_id, 1) is not plans.plan(view, once.job_id, 1)
 
 
 def test_one_off_times_do_not_evict_a_recurring_schedule() -> None:
@@ -61,24 +55,15 @@ def test_one_off_times_do_not_evict_a_recurring_schedule() -> None:
     assert compile_schedule(spec, "job") is nightly
 
 
-async def test_a_few_jobs_too_many_do_not_empty_the_caches(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_few_jobs_too_many_do_not_empty_the_cache(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(assignment, "DEFINITION_BYTES_MAX", 7 * ARGS_BYTES)
-    monkeypatch.setattr("node.policy.plans.PLANS_KEPT_MAX", 3)
     requests = [job_request(name=f"job-{number}", schedule="@every 1h", args="x" * ARGS_BYTES) for number in range(4)]
     job_ids = [(await idle.service.jobs.create(item)).job_id for item in requests]
     for job_id in job_ids:
         await idle.service.jobs.run_now(job_id)
     callbacks = assignment.MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple)
     builder = assignment.AttemptBuilder(callbacks, CachedSecrets(NO_SECRETS))
-    plans = PlanCache()
     with idle.read_view() as view:
         claims = [claim_event(replace(view.runs_of_job(job_id).items[0], session=1)) for job_id in job_ids]
-        for load in (
-            lambda claim: builder.build(view, claim).definition,
-            lambda claim: plans.plan(view, claim.job_id, 1),
-        ):
-            first, second = list(map(load, claims)), list(map(load, claims))
-            assert list(map(operator.is_, first, second, strict=True)) == [True, True, True, False]
-        for _ in range(PLANS_TURNOVER * 3):
-            plans.plan(view, job_ids[3], 1)
-        assert plans.plan(view, job_ids[3], 1) is plans.plan(view, job_ids[3], 1)
+        first, second = ([builder.build(view, claim).definition for claim in claims] for _ in range(2))
+        assert list(map(operator.is_, first, second, strict=True)) == [True, True, True, False]

@@ -139,6 +139,13 @@ def test_deferred_ticks_are_checked_at_a_bounded_rate() -> None:
     assert one.step(BEGIN_MS + 5_000, state, OWNED).fires
 
 
+@pytest.mark.parametrize(("expression", "fired"), [("*/30 * * * *", 0), ("0 * * * *", 1), ("0 2 * * *", 1)])
+def test_only_frequent_jobs_are_deferred(expression: str, fired: int) -> None:
+    state = backlog_of(1, expression, BEGIN_MS)
+    vars(state).update(outstanding_runs=lambda: BACKLOG_RUNS, is_tick_waiting=lambda *_: True)
+    assert fire_for(ticker(), state, 250) == fired
+
+
 def test_ticks_that_overflowed_do_not_wait_for_deferred_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.scheduling.due_queue.TEAM_TICKS_MAX", 1_000)
     state = backlog_of(1_000, "@every 1s", BEGIN_MS)
@@ -467,17 +474,17 @@ def test_a_backlog_of_one_team_does_not_delay_another_team() -> None:
 def test_expensive_schedules_end_the_turn_and_the_step(monkeypatch: pytest.MonkeyPatch) -> None:
     state, compiled = State(), []
     for number in range(100):
-        state.add(job_of(f"j{number}", "@every 1h"), BEGIN_MS)
-        state.add(replace(job_of(f"other{number}", "@every 1h"), team="blue"), BEGIN_MS)
+        state.add(job_of(f"j{number}", "H * * * *"), BEGIN_MS)
+        state.add(replace(job_of(f"other{number}", "H * * * *"), team="blue"), BEGIN_MS)
 
     def plan(view: State, job: Job) -> Plan:
-        compiled.append(job.team)
+        compiled.append(job.job_id[:1])
         return make_plan(view, job)
 
     monkeypatch.setattr("node.policy.plans.make_plan", plan)
-    one = ticker(monotonic=lambda: 0.008 * compiled.count("default"))
+    one = ticker(monotonic=lambda: 0.008 * compiled.count("j"))
     assert one.step(BEGIN_MS, state, OWNED).more
-    assert (compiled.count("default"), compiled.count("blue")) == (3, 100)
+    assert (compiled.count("j"), compiled.count("o")) == (3, 100)
 
 
 def test_a_backlog_of_timers_does_not_delay_another_team() -> None:

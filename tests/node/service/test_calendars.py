@@ -10,10 +10,8 @@ from hypothesis import strategies as st
 from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.interface.errors import Conflict, Invalid, NotFound, PreconditionFailed
 from node.policy.excluded_days import ExcludedDays, last_allowed, next_allowed
-from node.policy.plans import PlanCache
 from node.policy.resources import CalendarRequest, calendar_of
-from statemachine.model.records import Calendar, Job, RunState, SkipReason
-from statemachine.model.targets import NoopTarget
+from statemachine.model.records import Calendar, RunState, SkipReason
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import job_request
 
@@ -173,34 +171,3 @@ async def test_calendar_change_applies_to_the_next_tick(live: LiveNode) -> None:
     assert skipped[0].reason == SkipReason.CALENDAR
     await live.service.calendars.put("x", CalendarRequest(days=[]))
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 1)
-
-
-def test_plan_is_cached_until_a_calendar_changes() -> None:
-    class Source:
-        def __init__(self) -> None:
-            self.calendars = {"x": Calendar(name="x", version=1)}
-            self.lookups = 0
-
-        def job(self, job_id: str) -> Job | None:
-            self.lookups += 1
-            return Job(
-                job_id=job_id,
-                name="a",
-                team="t",
-                target=NoopTarget(),
-                expressions=("@every 1m",),
-                exclude_calendars=("x", "gone"),
-                created_ms=0,
-                updated_ms=0,
-            )
-
-        def calendar(self, name: str) -> Calendar | None:
-            return self.calendars.get(name)
-
-    source, plans = Source(), PlanCache()
-    first = plans.plan(source, "A", 1)
-    assert first is not None and plans.plan(source, "A", 1) is first
-    source.calendars = {"x": Calendar(name="x", version=2, spans=((1, 2),))}
-    second = plans.plan(source, "A", 1)
-    assert second is not None and second.excluded is not first.excluded
-    assert source.lookups == 1

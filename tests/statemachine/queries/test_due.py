@@ -1,13 +1,15 @@
 """The queries on the `due` index that the ticker uses."""
 
 from collections.abc import Sequence
+from pathlib import Path
 
 import pytest
 
-from statemachine.model.records import BUCKETS
+from statemachine.model.records import BUCKETS, Interruption
+from statemachine.model.timing import timing_digest, timing_of
 from statemachine.store.keys import bucket_of
 from tests.support.marks import long_cases
-from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, put_job, tick
 
 DUE_MS = 5_000_000
 
@@ -20,6 +22,17 @@ def test_due_ticks_are_ordered_and_resume_after_a_cursor(driver: Driver) -> None
         assert all(row.bucket == bucket_of(row.job_id) and row.version == 1 for row in ticks)
         assert list(view.due_until(DUE_MS + 1, after=ticks[4][:3])) == ticks[5:]
         assert list(view.due_until(DUE_MS + 1, after=(DUE_MS, BUCKETS, ""))) == ticks[10:]
+
+
+@pytest.mark.parametrize("version", [7, 8])
+def test_a_row_names_the_timing_of_its_job_from_version_8(tmp_path: Path, version: int) -> None:
+    driver, pause = Driver(tmp_path, version), Interruption(kind="job_paused", since_ms=1, until_ms=2)
+    driver.apply(put_job("A", jitter_s=5.0), put_job("B", jitter_s=5.0, team="other", priority=1), put_job("C"))
+    with driver.read_view() as view:
+        first, same, other = (view.due_tick(job_id, NOW_MS + 1000).timing for job_id in "ABC")
+        assert first == same == (timing_digest(timing_of(view.job("A"))) if version == 8 else b"")
+        assert (other != first) == (version == 8)
+    assert not timing_digest(a_job(misfire_policy="catch_up", interruptions=(pause,)))
 
 
 @pytest.mark.slow

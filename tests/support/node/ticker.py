@@ -9,6 +9,7 @@ from node.base.config import ClusterSettings, NodeConfig
 from node.policy.plans import PlanCache
 from node.scheduling.ticker import Ticker
 from statemachine.model.records import Calendar, Interruption, Job
+from statemachine.model.timing import timing_digest
 from statemachine.protocol.commands import Fire, FireRun, FireSkip
 from statemachine.queries.due_index import DuePlace, DueTick
 from statemachine.queries.read_view import TimerDue
@@ -64,7 +65,8 @@ class State:
 
     def add(self, job: Job, first_ms: int, bucket: int = 0) -> None:
         self.jobs[job.job_id] = job
-        self.due[job.job_id] = DueTick(first_ms, stripe_of(job.job_id), job.job_id, job.version, job.team, bucket)
+        place = first_ms, stripe_of(job.job_id), job.job_id
+        self.due[job.job_id] = DueTick(*place, job.version, job.team, bucket, timing_digest(job))
 
     def job(self, job_id: str) -> Job | None:
         return self.jobs.get(job_id)

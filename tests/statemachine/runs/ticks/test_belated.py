@@ -2,6 +2,7 @@
 
 import pytest
 
+from statemachine.model.timing import timing_digest
 from statemachine.protocol import commands as c
 from tests.support.statemachine.tasks import task
 from tests.support.statemachine.ticking import Cluster, ms
@@ -35,12 +36,16 @@ def test_a_grace_that_was_set_keeps_the_priority(driver):
     assert (cluster.drain(), cluster.run(1).priority) == ([[1]], 5)
 
 
-def test_the_leader_adds_the_default_to_a_job_of_version_7(driver):
+@pytest.mark.parametrize("has_ticks", [True, False])
+def test_the_leader_adds_the_default_to_a_job_of_version_7(driver, has_ticks):
     cluster = Cluster(driver, misfire_grace_s=60)
+    if not has_ticks:
+        cluster.fire_last(1)
     cluster.send(c.Reschedule, items=(c.RescheduleItem(job_id="A", version=1, action="keep", default_grace_s=900.0),))
     with driver.read_view() as view:
-        job = view.job("A")
+        job, due = view.job("A"), list(view.due_until(ms(1)))
     assert (job.version, job.misfire_grace_s, job.own_grace_s) == (1, 900, None)
+    assert [tick.timing for tick in due] == [timing_digest(job)] * has_ticks
 
 
 @pytest.mark.parametrize(("end_s", "started"), [(99, []), (100, [[1]])])
