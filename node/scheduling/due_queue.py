@@ -5,6 +5,7 @@ Rows are sorted by team in memory. An index per team would avoid reading past a 
 
 import heapq
 from collections import defaultdict
+from math import inf
 
 from executor.base.fair_queue import FairQueue
 from raftlog.base.load import Load
@@ -107,6 +108,8 @@ class DueQueue[Row: (DueTick, TimerDue)]:
         """The flow of each row: its team, or None for the slices."""
         self._slices: _Slices[Row] = _Slices()
         self._popped_flow: str | None = None
+        self.holds_slices = False
+        """True while only the teams with few rows may go on."""
         self.queued: set[Row] = set()
         self.has_overflowed = False
 
@@ -141,8 +144,14 @@ class DueQueue[Row: (DueTick, TimerDue)]:
             self._turns.extend(None, [None] * len(heap))
             self._slices.add(team, heap)
 
+    def can_pop(self) -> bool:
+        flows = self._turns.flows
+        return len(flows) > 1 if self.holds_slices and None in flows else bool(flows)
+
     def pop(self) -> Row:
         """Remove the next tick. The caller must `charge` its cost."""
+        if self.holds_slices:
+            self._turns.charge(None, inf)
         flow = self._popped_flow = self._turns.pop(0)
         tick = self._slices.pop() if flow is None else heapq.heappop(self._heaps[flow])[2]
         if not self._heaps[tick.team]:
@@ -185,10 +194,17 @@ class UrgentTicks:
         """Queue a tick that is not queued yet."""
         (self._belated if tick.due_ms < self.belated_before_ms else self._punctual).add(tick)
 
+    def hold_belated(self, *, is_held: bool) -> None:
+        """Keep back the late ticks of the teams that have many, or let them go on."""
+        self._belated.holds_slices = is_held
+
+    def can_pop(self) -> bool:
+        return bool(self._punctual.queued) or self._belated.can_pop()
+
     def pop(self) -> DueTick:
         """Remove the next tick. The caller must `charge` its cost."""
         self._taken += 1
-        is_belated = self._belated.queued and (not self._punctual.queued or self._taken % BELATED_EVERY == 0)
+        is_belated = not self._punctual.queued or (self._taken % BELATED_EVERY == 0 and self._belated.can_pop())
         queue = self._belated if is_belated else self._punctual
         self.charge = queue.charge
         return queue.pop()
@@ -233,15 +249,15 @@ class TickQueue:
 
     def can_take(self, until_ms: float) -> bool:
         """Return whether a tick is urgent, or is due by `until_ms`."""
-        return bool(self.urgent) or self._has_early(until_ms)
+        return self.urgent.can_pop() or self._has_early(until_ms)
 
     def take(self, until_ms: float) -> DueTick:
         """Remove the next tick of those for which `can_take` holds. The caller must `charge` its cost."""
         self._promote()
-        has_early = self._has_early(until_ms)
-        if not (has_early and self.urgent):
+        has_early, has_urgent = self._has_early(until_ms), self.urgent.can_pop()
+        if not (has_early and has_urgent):
             self._early_credit = 0.0
-        self._took_early = has_early and (self._early_credit > 0 or not self.urgent)
+        self._took_early = has_early and (self._early_credit > 0 or not has_urgent)
         return self._pop_early() if self._took_early else self.urgent.pop()
 
     def charge(self, team: str, cost: float) -> None:

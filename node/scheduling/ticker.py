@@ -39,6 +39,7 @@ from node.scheduling.look_ahead import LookAhead
 from node.scheduling.releases import ReleaseResult, Releases
 from raftlog.base.load import BATCHES_MAX, Load
 from statemachine.model.clock import is_clock_skewed
+from statemachine.model.fair_share import headroom
 from statemachine.model.grace import BELATED_AFTER_MS, grace_ms
 from statemachine.model.limits import OUTAGE_MIN_MS
 from statemachine.model.records import BUCKETS, Downtime, Interruption, Job, Scheduling, SkipReason
@@ -66,6 +67,10 @@ BACKLOG_FIRE_RUNS_MAX = 8
 """Runs that one Fire creates for a job during a backlog."""
 BACKLOG_MS = 1_000
 """The least delay before firing more ticks of a job that already has enough runs waiting."""
+SLOT_WAIT_MS, SLOT_WAIT_EVERY_MS = 4_000, 5_000
+"""The longest wait of belated ticks for free slots, and the time from one wait to the next. One team's attempts can
+fill the slots for hours.
+"""
 ERROR_DELAY_MS = 60_000
 """Delay for a job whose schedule cannot be computed. It stays in the index and counts as overdue."""
 CLOCK_STEP_MS = 1_000
@@ -162,6 +167,8 @@ class Ticker:
         """The time against which misfires are detected: the earlier of this node's clock and the cluster clock, so that
         one wrong clock cannot cause a misfire.
         """
+        self._short_of_slots_ms: int | None = None
+        """The time since which the ready queue has been waiting for slots."""
         self._records_in_flight = 0
         self._pending: set[TickKey] = set()
         """The ticks that scans ignore: those in flight, in `_unapplied` and in `_postponed`."""
@@ -328,6 +335,7 @@ class Ticker:
         if not self.is_yielding:
             self._scan_bursts(view, owned)
         self._has_backlog = bool(self._queue) and view.outstanding_runs() >= BACKLOG_RUNS
+        self._queue.urgent.hold_belated(is_held=self._waits_for_slots(now_ms, view))
         fires: list[Fire] = []
         deadline_s = self._monotonic() + STEP_S
         while self._has_tick_to_fire() and self._may_fire():
@@ -341,6 +349,18 @@ class Ticker:
         elif self._queue and self._timed_from_ms is None:
             self._timed_from_ms = now_ms
         return fires
+
+    def _waits_for_slots(self, now_ms: int, view: ReadView) -> bool:
+        """Return whether belated ticks should stay unfired, because their runs would only lengthen the ready queue.
+
+        Teams take turns for each slot, so a long queue would be claimed and finished out of its order on disk.
+        """
+        if not self._queue.urgent or not _is_short_of_slots(view, self._node):
+            self._short_of_slots_ms = None
+            return False
+        if self._short_of_slots_ms is None:
+            self._short_of_slots_ms = now_ms
+        return (now_ms - self._short_of_slots_ms) % SLOT_WAIT_EVERY_MS < SLOT_WAIT_MS
 
     def _scan(self, now_ms: int, horizon_ms: int, view: ReadView, owned: Mapping[int, int]) -> None:
         """Queue this node's ticks from the next rows of the index."""
@@ -490,6 +510,12 @@ class Ticker:
         return is_only_backlogged(
             job, release_ms=release_ms, now_ms=now_ms, interruptions=self._interruptions, previous=previous
         )
+
+
+def _is_short_of_slots(view: ReadView, node: str) -> bool:
+    """Return whether runs are in the ready queue while the node is full. They also wait there for a quota or a tag."""
+    session = view.session(node) if any(view.queue_depth()) else None
+    return session is not None and 0 < session.slots - headroom(session.slots) <= session.held_due
 
 
 def _is_excused_by_conversion(job: Job, release_ms: int, now_ms: int, downtime: Downtime | None) -> bool:

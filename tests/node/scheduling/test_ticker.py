@@ -18,6 +18,7 @@ from node.scheduling.releases import ReleaseResult
 from node.scheduling.ticker import (
     BACKLOG_RUNS,
     FIRES_MAX,
+    SLOT_WAIT_MS,
     BucketsReassigned,
     DueAdded,
     FireResult,
@@ -121,6 +122,26 @@ def fire_for(one: Ticker, state: State, duration_ms: int) -> int:
         step = one.step(BEGIN_MS + passed_ms, state, OWNED, results)
         results, items = apply_fires(state, step), items + len(items_of(step))
     return items
+
+
+@pytest.mark.parametrize(
+    ("ready_runs", "held_due", "late_ms", "fired"),
+    [(1, 1792, 61_000, 1), (0, 1792, 61_000, 101), (9_999, 1791, 61_000, 101), (1, 1792, 59_000, 101)],
+)
+def test_a_belated_backlog_waits_for_free_slots(ready_runs: int, held_due: int, late_ms: int, fired: int) -> None:
+    state, one = backlog_of(100, "0 * * * *", BEGIN_MS - late_ms), ticker()
+    state.add(replace(job_of("small", "0 * * * *"), team="blue"), BEGIN_MS - late_ms)
+    state.ready_runs, state.held_due = ready_runs, held_due
+    step = one.step(BEGIN_MS, state, OWNED)
+    assert (len(items_of(step)), step.more) == (fired, False)
+    assert ("small", BEGIN_MS - late_ms) in items_of(step)
+
+
+def test_slots_that_stay_full_hold_a_backlog_for_a_limited_time() -> None:
+    state, one = backlog_of(100, "0 * * * *", BEGIN_MS - 3_600_000), ticker()
+    state.ready_runs, state.held_due = 1, 2048
+    passed_ms = (0, SLOT_WAIT_MS - 1, SLOT_WAIT_MS)
+    assert [len(items_of(one.step(BEGIN_MS + ms, state, OWNED))) for ms in passed_ms] == [0, 0, 100]
 
 
 def test_a_backlog_is_not_read_again_while_it_is_fired() -> None:
