@@ -1,4 +1,4 @@
-"""The jobs of the design load, and the rows that their tick of the day before has left."""
+"""The jobs of the design load, and the rows that their previous tick has left."""
 
 import random
 from collections.abc import Callable, Iterator, Sequence
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from bench.harness.api import Json
 from node.base.clock import Clock
-from node.base.ulid import UlidSource
+from node.base.ulid import encode_ulid
 from node.policy.validation import admit
 from statemachine.history.rollup import with_rollup_entry
 from statemachine.model.job_spec import JobRequest
@@ -24,6 +24,8 @@ from statemachine.store.keys import run_id_of
 from statemachine.store.shelves import shelf_of
 
 DAY_MS = 86_400_000
+IDS_FROM_MS = 1_700_000_000_000
+"""The IDs of each set of jobs span the day from this time, so the sets of one table lie among each other."""
 PROGRESS_JOBS = 250_000
 
 
@@ -35,20 +37,21 @@ class DailyJobs:
     measured_ticks_s: range
     teams: int
     target: Json
+    is_weekly: bool = False
+    """Whether the jobs are due only on the weekday of their tick."""
     measured_ids: list[str] = field(default_factory=list)
     """The generated jobs that are due in `measured_ticks_s`."""
 
     def generate(self, count: int, clock: Clock, progress: Callable[[str], None]) -> Iterator[Job]:
         """Yield the jobs. The size of a team is inversely proportional to its rank."""
-        rng = random.Random(1)
-        new_id = UlidSource(wall_ms=clock.wall_ms, random_bytes=rng.randbytes)
+        rng = random.Random(self.is_weekly)
         teams = [f"team-{number}" for number in range(self.teams)]
         weights = list(accumulate(1 / rank for rank in range(1, self.teams + 1)))
-        admitted = {tick_s: self._admit(tick_s, new_id(), clock.wall_ms()) for tick_s in self.ticks_s}
+        admitted = {tick_s: self._admit(tick_s, clock.wall_ms()) for tick_s in self.ticks_s}
         for number in range(count):
             if number and number % PROGRESS_JOBS == 0:
                 progress(f"created {number:,} jobs")
-            job_id = new_id()
+            job_id = encode_ulid(IDS_FROM_MS + number * DAY_MS // count, rng.getrandbits(80))
             tick_s = rng.choice(self.ticks_s)
             if tick_s in self.measured_ticks_s:
                 self.measured_ids.append(job_id)
@@ -56,24 +59,27 @@ class DailyJobs:
             name = f"customer-{rng.getrandbits(64):x}"
             yield replace(admitted[tick_s], job_id=job_id, name=name, team=team, args=b'{"customer":%d}' % number)
 
-    def _admit(self, tick_s: int, job_id: str, now_ms: int) -> Job:
+    def _admit(self, tick_s: int, now_ms: int) -> Job:
         """The API's validation runs once per schedule: it treats all names, teams and IDs alike."""
         due = datetime.fromtimestamp(tick_s, UTC)
-        body = {"name": "job", "schedule": f"{due.minute} {due.hour} * * *", "tz": "UTC", "target": self.target}
-        return admit(msgspec.convert(body, JobRequest), job_id=job_id, now_ms=now_ms)
+        schedule = f"{due.minute} {due.hour} * * {due.isoweekday() % 7 if self.is_weekly else '*'}"
+        body = {"name": "job", "schedule": schedule, "tz": "UTC", "target": self.target}
+        return admit(msgspec.convert(body, JobRequest), job_id=encode_ulid(IDS_FROM_MS, 0), now_ms=now_ms)
 
 
-def add_earlier_tick(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
-    """Make new daily jobs a day older, with a run that has succeeded and was archived.
+def add_earlier_tick(ctx: ApplyContext, jobs: Sequence[Job], *, days: int = 1, new_share: float = 0) -> None:
+    """Make new jobs older by their period of `days`, with a run that has succeeded and was archived.
 
     A job that has never run has no row in `job_runs` or `job_stats`. Those tables would stay small enough to be cached,
-    and a burst would write them densely.
+    and a burst would write them densely. `new_share` of the jobs stay as they are.
     """
+    jobs = jobs[round(len(jobs) * new_share) :]
+    period_ms = days * DAY_MS
     for job in jobs:
         assert job.first_due_ms is not None
-        tick_ms = job.first_due_ms - DAY_MS
-        created_ms = job.created_ms - DAY_MS
-        after_ms = job.ticks_after_ms - DAY_MS
+        tick_ms = job.first_due_ms - period_ms
+        created_ms = job.created_ms - period_ms
+        after_ms = job.ticks_after_ms - period_ms
         ctx.put_job(
             replace(job, created_ms=created_ms, updated_ms=created_ms, ticks_after_ms=after_ms, first_due_ms=tick_ms)
         )

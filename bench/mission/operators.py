@@ -1,4 +1,4 @@
-"""The activities beside the load: the dashboard's requests, commands, a kill of the leader and a backup."""
+"""The activities beside the load: the dashboard's requests, commands, a kill of the leader, a backup and a stop."""
 
 import asyncio
 from collections import defaultdict
@@ -33,6 +33,9 @@ class Operators:
         self._durations_s: defaultdict[str, list[float]] = defaultdict(list)
         self._without_forecast = 0
         self._failures = 0
+        self._is_stopped = False
+        self.restart_s = self.ready_s = 0.0
+        """The Unix times at which the members were started after a stop, and at which all were ready."""
 
     async def watch_dashboard(self, until_s: float) -> None:
         """Send the requests of the overview page."""
@@ -46,15 +49,17 @@ class Operators:
             await asyncio.sleep(DASHBOARD_EVERY_S)
 
     async def _request(self, path: str) -> None:
-        with self._counting_failure(path):
+        if self._is_stopped:
+            return
+        with self.counting_failure(path):
             await self._api.call("GET", path)
 
     async def run_commands(self, ticks_s: range) -> None:
         """Run each of COMMANDS after each burst."""
         for tick_s in ticks_s:
             await self._env.sleep_until(tick_s + COMMANDS_AFTER_TICK_S)
-            for command in COMMANDS:
-                with self._counting_failure(command[0]):
+            for command in () if self._is_stopped else COMMANDS:
+                with self.counting_failure(command[0]):
                     await self._time_command(command)
 
     async def _time_command(self, command: tuple[str, ...]) -> None:
@@ -74,12 +79,27 @@ class Operators:
         await self._cluster.wait_ready(leader, timeout_s=RESTART_TIMEOUT_S)
         await self._env.sleep_until(back_up_s)
         backup = self._env.directory / "mission.backup"
-        with self._counting_failure("the backup"):
+        with self.counting_failure("the backup"):
             _, took_s = await run_command(self._env, self._cluster, "cluster", "backup", str(backup))
             self._durations_s[BACKUP].append(took_s)
 
+    async def stop_cluster(self, at_s: float, duration_s: float) -> None:
+        """Stop all members with SIGTERM, and start them again. Nobody sends requests meanwhile."""
+        members = self._cluster.places
+        await self._env.sleep_until(at_s - DASHBOARD_EVERY_S)
+        self._is_stopped = True
+        await self._env.sleep_until(at_s)
+        self._env.progress(f"stopping the cluster for {duration_s:.0f} s")
+        await asyncio.gather(*(self._cluster.stop(name, timeout_s=RESTART_TIMEOUT_S) for name in members))
+        await self._env.sleep_until(at_s + duration_s)
+        self.restart_s = self._env.clock.wall_ms() / 1000
+        self._cluster.start(*members)
+        await self._cluster.wait_ready(*members, timeout_s=RESTART_TIMEOUT_S)
+        self.ready_s = self._env.clock.wall_ms() / 1000
+        self._is_stopped = False
+
     @contextmanager
-    def _counting_failure(self, action: str) -> Iterator[None]:
+    def counting_failure(self, action: str) -> Iterator[None]:
         """A failure is one of the figures. Ending the benchmark would lose the others, which take an hour."""
         try:
             yield
