@@ -78,6 +78,7 @@ from statemachine.runs.overlap.promotion import promote_freed
 from statemachine.runs.redrive import redrive
 from statemachine.runs.release import deadline, release, run_now
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step
+from statemachine.store.change_many import change_jobs
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U64
 from statemachine.store.tables import APPLIED_KEY, Tables, create_state, read_applied_index
@@ -116,6 +117,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.DeleteJob: delete_job,
     c.PauseJob: pause_job,
     c.ResumeJob: resume_job,
+    c.ChangeJobs: lambda ctx, command: change_jobs(ctx, command, _handle),
     c.ReleaseQuarantine: release_quarantine,
     c.ReportStall: report_stall,
     c.PutCalendar: put_calendar,
@@ -391,7 +393,7 @@ def _recover_command(recovery: Recovery, command: c.Command) -> bytes:
     replies = recovery.run(str(named.__struct_config__.tag), partial(_execute_all, commands=[command]))
     if replies is not None:
         return replies[0]
-    if isinstance(command, c.Audited):
+    if isinstance(command, c.Audited) and not isinstance(inner, c.ChangeJobs):  # Its node proposes each change again.
         recovery.run("audit", partial(_audit_failure, command=command))
     return encode_reply(_FAILED)
 

@@ -367,6 +367,8 @@ def _jobs_changed_by(command: c.Command) -> set[str]:
             return {create.job.job_id for create in creates}
         case c.PauseJob(job_id=job_id) | c.ResumeJob(job_id=job_id) | c.DeleteJob(job_id=job_id):
             return {job_id}
+        case c.ChangeJobs(changes=changes):
+            return {change.job_id for change in changes}
         case c.Reschedule(items=items):
             return {item.job_id for item in items if item.action == "rewind"}
     return set()

@@ -120,6 +120,11 @@ def job(view: JobView) -> Json:
     }
 
 
+def job_summary(record: Job) -> Json:
+    until = rfc3339_or_none(record.paused_until_ms)
+    return _fill(responses.JobSummaryResponse, record, state=job_state(record), paused_until=until)
+
+
 def deleted_job(record: Job) -> Json:
     return _fill(responses.DeletedJobResponse, record)
 

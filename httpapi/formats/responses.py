@@ -669,6 +669,22 @@ class TaskStatusResponse(ResponseBody, frozen=True, kw_only=True):
     run: Annotated[RunResponse | None, doc("The run for the job's `run_at`. Null until shortly before that time.")]
 
 
+class JobSummaryResponse(ResponseBody, frozen=True, kw_only=True):
+    """The identity and the state of a job."""
+
+    job_id: Annotated[str, doc("Job ID.")]
+    name: Annotated[str, doc("Name of the job.")]
+    team: Annotated[str, doc("Owning team.")]
+    version: Annotated[int, doc("Current version of the job.")]
+    state: Annotated[JobState, doc("State of the job.")]
+    paused_at: Annotated[Instant | None, doc("Start of the pause, if the job is paused.")]
+    paused_until: Annotated[Instant | None, doc("End of the pause, if it has one.")]
+
+
+class JobSummaryPageResponse(PageResponse[JobSummaryResponse], frozen=True, kw_only=True):
+    """A page of job summaries."""
+
+
 class DeletedJobResponse(ResponseBody, frozen=True, kw_only=True):
     """A deleted job that still has a history."""
 

@@ -23,7 +23,7 @@ from httpapi.middleware.authorization import acting_as, record_denial
 from httpapi.routes import groups, jobs, schedules, teams
 from node.interface.audit_trail import trail
 from node.interface.errors import HoraeError, Invalid, OutcomeUnknown, PreconditionFailed, Unavailable
-from node.interface.jobs import JobCreated, JobName, JobPut, NewJob
+from node.interface.jobs import JobCreated, JobName, JobPut, JobRef, NewJob
 from node.policy.resources import CalendarRequest, GroupRequest, TeamRequest
 from node.service.audit import CONFLICTS, Subject
 from node.service.dry_run import DryRun
@@ -64,6 +64,10 @@ ENDPOINTS = {
 }
 SINGLE_OPERATIONS = ("put_team", "put_calendar", "put_group", "validate_job", "rollback_job")
 """The operations that are never written together with others."""
+GROUP_SIZES = dict.fromkeys(SINGLE_OPERATIONS, 1) | dict.fromkeys(
+    ("pause_job", "resume_job", "delete_job"), CHANGES_MAX
+)
+"""The changes that are written together, unless that is CREATED_JOBS_MAX."""
 TURN = 50
 """Changes that are checked before yielding to the event loop."""
 
@@ -77,9 +81,19 @@ class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     operation: Annotated[ChangeOperation, doc("The kind of request. `update_job` is a PUT to the job's ID.")]
     name: Annotated[str, doc("Name of the team, calendar, group or existing job.")] = ""
     team: Annotated[str | None, doc("Team of the existing job. Defaults to the token's team, or `default`.")] = None
-    job_id: Annotated[str | None, doc("Fail with 412 unless the existing job has this ID.")] = None
+    job_id: Annotated[
+        str | None, doc("ID of the existing job. With `name`, fail with 412 unless the job of that name has this ID.")
+    ] = None
     version: Annotated[int | None, doc("Fail with 412 unless the resource has this version.")] = None
     body: Annotated[dict[str, Any], doc("Body of the request.")] = {}
+
+    @property
+    def is_by_id(self) -> bool:
+        return self.job_id is not None and not self.name
+
+    def job(self) -> JobRef:
+        """Return the existing job's ID or name. Raise Invalid or Forbidden."""
+        return str(self.job_id) if self.is_by_id else job_names(self.team, [self.name])[0]
 
 
 class ChangesBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -141,9 +155,9 @@ def _groups(changes: Sequence[ChangeRequest]) -> Iterator[list[ChangeRequest]]:
     group: list[ChangeRequest] = []
     names: set[object] = set()
     for change in changes:
-        own = {name for name in (change.name, change.body.get("name")) if isinstance(name, str) and name}
-        size_max = 1 if change.operation in SINGLE_OPERATIONS else CREATED_JOBS_MAX
-        if group and (change.operation != group[0].operation or len(group) >= size_max or own & names):
+        own = {name for name in (change.name, change.job_id, change.body.get("name")) if isinstance(name, str) and name}
+        is_full = len(group) >= GROUP_SIZES.get(change.operation, CREATED_JOBS_MAX)
+        if group and (is_full or own & names or not _is_alike(change, group[0])):
             yield group
             group = []
             names = set()
@@ -151,6 +165,11 @@ def _groups(changes: Sequence[ChangeRequest]) -> Iterator[list[ChangeRequest]]:
         names |= own
     if group:
         yield group
+
+
+def _is_alike(change: ChangeRequest, other: ChangeRequest) -> bool:
+    """A name and an ID may stand for the same job, so they are never in one group."""
+    return change.operation == other.operation and change.is_by_id == other.is_by_id
 
 
 async def _make_audited(api: Scheduler, group: Sequence[ChangeRequest]) -> Sequence[Outcome]:
@@ -178,7 +197,7 @@ def _subject(change: ChangeRequest) -> Subject:
         case "put_group":
             return Subject(about=change.name, team=scopes.one_team(change.body.get("team")))
         case _:
-            return Subject(job=job_names(change.team, [change.name])[0])
+            return Subject(job=change.job())
 
 
 async def _make(api: Scheduler, group: Sequence[ChangeRequest]) -> Sequence[Outcome]:
@@ -233,17 +252,17 @@ class _Existing(NamedTuple):
 
 
 async def _existing_jobs(api: Scheduler, group: Sequence[ChangeRequest]) -> list[_Existing | HoraeError]:
-    names = await _each(lambda change: job_names(change.team, [change.name])[0], group)
-    found = await _write(api.jobs.live_jobs, names)
-    return [_checked(change, job) for change, job in zip(group, found, strict=True)]
+    found = await _write(api.jobs.live_jobs, await _each(ChangeRequest.job, group))
+    pairs = zip(group, found, strict=True)
+    return await _each(_checked, [job if isinstance(job, HoraeError) else _Existing(one, job) for one, job in pairs])
 
 
-def _checked(change: ChangeRequest, job: Job | HoraeError) -> _Existing | HoraeError:
-    if isinstance(job, HoraeError):
-        return job
+def _checked(existing: _Existing) -> _Existing:
+    change, job = existing
+    scopes.check_owner(job.team, "job", change.job_id or change.name)
     if change.job_id not in (None, job.job_id) or change.version not in (None, job.version):
-        return PreconditionFailed()
-    return _Existing(change, job)
+        raise PreconditionFailed
+    return existing
 
 
 def _new_job(api: Scheduler, change: ChangeRequest) -> NewJob:
@@ -307,8 +326,7 @@ def _result(outcome: Outcome) -> Json:
 async def _replaced(dry_run: DryRun, group: Sequence[ChangeRequest]) -> Sequence[object]:
     """Return the job or team that each change replaces, as it is now. Any other value means that there is none."""
     if group[0].operation in ("update_job", "patch_job"):
-        names = await _each(lambda change: job_names(change.team, [change.name])[0], group)
-        return await _write(dry_run.jobs.live_jobs, names)
+        return await _write(dry_run.jobs.live_jobs, await _each(ChangeRequest.job, group))
     return [dry_run.team(change.name) if change.operation == "put_team" else None for change in group]
 
 

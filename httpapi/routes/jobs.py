@@ -24,6 +24,7 @@ from httpapi.formats.responses import (
     JobDiffResponse,
     JobPageResponse,
     JobResponse,
+    JobSummaryPageResponse,
     JobValidatedResponse,
     JobVersionPageResponse,
     RunResponse,
@@ -60,7 +61,7 @@ from node.base.names import REASON_LENGTH_MAX
 from node.interface.errors import FieldError, HoraeError, Invalid, Malformed, PreconditionFailed, TooLarge, Unavailable
 from node.interface.jobs import (
     JobChanged,
-    JobDeleted,
+    JobCreated,
     JobFilter,
     JobName,
     JobPut,
@@ -72,6 +73,7 @@ from node.interface.jobs import (
 from node.interface.responses import LabelListResponse
 from node.interface.shared_limit import SharedLimit
 from node.service.scheduler import Scheduler
+from node.service.state_changes import Delete
 from statemachine.model.fields import doc
 from statemachine.model.health import HEALTHS
 from statemachine.model.job_spec import SOURCE_LENGTH_MAX, JobRequest, OverlapPolicy
@@ -246,6 +248,32 @@ async def list_jobs(
     )
     progress = {"scanned": found.scanned} if found.next_cursor and not found.items else {}
     return page_response(found, render.job, **progress)
+
+
+@route.read(
+    "/v1/job-summaries",
+    Response("A page of job summaries.", JobSummaryPageResponse),
+    role="viewer",
+    scope=scopes.in_handler,
+)
+async def list_summaries(
+    api: Scheduler,
+    team: TeamFilter,
+    text: Annotated[str | None, SEARCH],
+    names: Annotated[dict[str, Any], NAME, PREFIX],
+    labels: parameters.LabelFilter,
+    filters: Annotated[dict[str, Any], STATE, HEALTH, FINISHED, TARGET, CALLS, SOURCE, CALENDAR],
+    page: Paging,
+) -> web.Response:
+    """Select jobs for a bulk change.
+
+    Lists the same jobs as `GET /v1/jobs` at a fraction of the cost, with only the fields that `POST /v1/changes` needs.
+    """
+    where = JobFilter(text=text, labels=labels, **names, **filters)
+    found = await scopes.list_by_team(
+        lambda team, **at: api.jobs.records(where=dataclasses.replace(where, team=team), **at), team, page
+    )
+    return page_response(found, render.job_summary)
 
 
 @route.read(
@@ -456,7 +484,7 @@ async def delete_many(api: Scheduler, body: NamesBody) -> web.Response:
     A malformed name fails the whole request. Any other error affects only its own name.
     """
     names = body.checked()
-    results = zip(names, await api.jobs.delete_many(names), strict=True)
+    results = zip(names, await api.jobs.change_many([Delete(job_id=name) for name in names]), strict=True)
     return json_response({"results": [{"name": name.name, **_deletion(result)} for name, result in results]})
 
 
@@ -660,7 +688,7 @@ def _changed(changed: JobChanged, *, is_saved: bool = False) -> web.Response:
     return json_response(body, status=201 if changed.created else 200, headers=etag(changed.view.job.version))
 
 
-def _deletion(result: JobDeleted | HoraeError) -> dict[str, Any]:
+def _deletion(result: JobCreated | HoraeError) -> dict[str, Any]:
     if isinstance(result, HoraeError):
         return {"status": result.status, "problem": problem(result, write=True)}
     return {"status": 200, "job_id": result.job_id, **render.effects(result)}

@@ -6,7 +6,15 @@ from contextvars import ContextVar
 
 from node.interface.jobs import JobName, JobRef
 from statemachine.access.audit_actions import is_provisional
-from statemachine.protocol.commands import Command, CreateJobs, CreateJobsReply, PutJob, Reply
+from statemachine.protocol.commands import (
+    ChangeJobs,
+    ChangeJobsReply,
+    Command,
+    CreateJobs,
+    CreateJobsReply,
+    PutJob,
+    Reply,
+)
 
 REFUSED: ContextVar[set[JobRef] | None] = ContextVar("refused", default=None)
 """For each refusal, the ID of its job and any new name, or "" if it is about something else."""
@@ -30,6 +38,9 @@ def add_to_trail(command: Command, reply: Reply) -> None:
     if isinstance(command, CreateJobs) and isinstance(reply, CreateJobsReply):
         for create, one in zip(command.creates, reply.replies, strict=False):
             add_to_trail(create, one)
+    elif isinstance(command, ChangeJobs) and isinstance(reply, ChangeJobsReply):
+        for change, result in zip(command.changes, reply.replies, strict=True):
+            add_to_trail(change, result)
     elif reply.code in ("ok", "existing") or is_provisional(command, reply.code):
         return
     elif isinstance(command, PutJob):

@@ -140,7 +140,7 @@ class JobView:
 
 
 @dataclass(frozen=True, kw_only=True)
-class JobPage(Page[JobView]):
+class JobPage[Item = JobView](Page[Item]):
     """A page of jobs, with the number of jobs that were read for it."""
 
     scanned: int = 0

@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass
 
-from node.interface.jobs import ResumeFrom
+from node.interface.errors import PreconditionFailed
+from node.interface.jobs import JobName, JobRef, ResumeFrom
 from node.policy.resume_point import pause_end_ms, resume_point
 from node.service.core.idempotency import request_digest
 from statemachine.model.records import Job
@@ -65,13 +66,17 @@ class Resume:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Delete:
-    """A request to delete a job."""
+    """A request to delete a job. By name, only the version that had the name is deleted."""
 
-    job_id: str
+    job_id: JobRef
     expected_version: int | None = None
 
     def command(self, view: ReadView, job: Job, now_ms: int) -> DeleteJob:
-        return DeleteJob(now_ms=now_ms, job_id=self.job_id, expected_version=self.expected_version)
+        """Raises PreconditionFailed."""
+        if self.expected_version not in (None, job.version):
+            raise PreconditionFailed
+        version = job.version if isinstance(self.job_id, JobName) else self.expected_version
+        return DeleteJob(now_ms=now_ms, job_id=job.job_id, expected_version=version)
 
 
 type StateChange = Pause | Resume | Delete

@@ -359,7 +359,7 @@ class ChangeRequest(TypedDict):
     team: NotRequired[str | None]
     """Team of the existing job. Defaults to the token's team, or `default`."""
     job_id: NotRequired[str | None]
-    """Fail with 412 unless the existing job has this ID."""
+    """ID of the existing job. With `name`, fail with 412 unless the job of that name has this ID."""
     version: NotRequired[int | None]
     """Fail with 412 unless the resource has this version."""
     body: NotRequired[Mapping[str, Any]]
@@ -2207,6 +2207,34 @@ class JobRequestPatch(TypedDict):
     """Days to keep finished runs. Defaults to the team's or the cluster's setting."""
     source: NotRequired[Mapping[str, Any] | None]
     """Origin of the job, set by `job apply` and the imports. An update without it keeps it."""
+
+
+class JobSummaryResponse(TypedDict):
+    """The identity and the state of a job."""
+
+    job_id: str
+    """Job ID."""
+    name: str
+    """Name of the job."""
+    team: str
+    """Owning team."""
+    version: int
+    """Current version of the job."""
+    state: Literal["active", "paused", "quarantined"]
+    """State of the job."""
+    paused_at: str | None
+    """Start of the pause, if the job is paused."""
+    paused_until: str | None
+    """End of the pause, if it has one."""
+
+
+class JobSummaryPageResponse(TypedDict):
+    """A page of job summaries."""
+
+    items: list[JobSummaryResponse]
+    """Items on this page."""
+    next_cursor: str | None
+    """Cursor for the next page, or null on the last page."""
 
 
 class JobVersionResponse(TypedDict):

@@ -1,6 +1,7 @@
 """The audit log: apply a user's command and record it in the same transaction."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from statemachine.access.audit_actions import actions_of, outcome_of
@@ -28,6 +29,7 @@ from statemachine.protocol.codec import (
     encode_all,
 )
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.change_many import change_jobs
 from statemachine.store.keys import U64, group_key, job_id_of
 from statemachine.store.tasks import application_key, decode_application
 
@@ -71,11 +73,17 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
     if command.caller_id == ANONYMOUS and requires_tokens(ctx.transaction, ctx.tables):
         # The proposing node had not yet applied the entry that turned authentication on.
         return c.PlainReply(code="token_required")
+    record = partial(_handle_and_record, command=command, handle=handle)
+    ctx.caller = actor_of(command.caller_id, command.caller, command.caller_team)
+    reply = change_jobs(ctx, inner, record) if isinstance(inner, c.ChangeJobs) else record(ctx, inner)
+    ctx.caller = None
+    return reply
+
+
+def _handle_and_record(ctx: ApplyContext, inner: c.Command, *, command: c.Audited, handle: Handle) -> c.Reply:
     before = _subject(ctx, inner)
     verbs = () if _is_routine(ctx, inner) else actions_of(ctx, inner, command.caller_id)
-    ctx.caller = actor_of(command.caller_id, command.caller, command.caller_team)
     reply = handle(ctx, inner)
-    ctx.caller = None
     if isinstance(inner, c.CreateJobs) and isinstance(reply, c.CreateJobsReply) and reply.replies:
         pairs = zip(inner.creates, reply.replies, strict=True)
         creates = [_create_action(ctx, put, one) for put, one in pairs if not is_call(put.job)]

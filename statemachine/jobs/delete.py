@@ -56,11 +56,14 @@ def delete_job(ctx: ApplyContext, command: DeleteJob) -> JobReply:
 
 def remove_job(ctx: ApplyContext, job: Job, *, is_completed: bool) -> None:
     """Delete a live job, and supersede its parked runs."""
+    next_ms = None
     if job.quarantine is None:
-        clear_next_due(ctx, job)
-    with best_effort():  # The rows of a quarantined job may be damaged.
-        if (next_ms := first_unrecorded(ctx.transaction, ctx.tables, job)) is not None:
-            job = msgspec.structs.replace(job, stopped_ms=next_ms)
+        next_ms = clear_next_due(ctx, job)
+    else:
+        with best_effort():  # The rows of a quarantined job may be damaged.
+            next_ms = first_unrecorded(ctx.transaction, ctx.tables, job)
+    if next_ms is not None:
+        job = msgspec.structs.replace(job, stopped_ms=next_ms)
     remove_idle_job(ctx, job, is_completed=is_completed)
     ctx.freed.add(job.job_id)
     ctx.redefined.add(job.job_id)

@@ -79,10 +79,9 @@ def pause(
     """Pause an active job, on request or automatically, and return its new version."""
     withdrawn_ms = withdraw_undue_ticks(ctx, job.job_id, SkipReason.PAUSED)
     job = ctx.listed_job(job.job_id)  # A refund of `max_runs` may have changed it.
-    next_ms = next_tick(ctx.transaction, ctx.tables, job)
+    next_ms = clear_next_due(ctx, job)
     if withdrawn_ms is not None:
         next_ms = min(withdrawn_ms, next_ms or withdrawn_ms)
-    clear_next_due(ctx, job)
     fields: dict[str, Any] = {
         "paused_ms": ctx.now_ms,
         "pause_reason": reason,

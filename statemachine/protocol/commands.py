@@ -105,6 +105,8 @@ from statemachine.protocol.events import (
 
 CREATED_JOBS_MAX = 256
 """Jobs per CreateJobs: about 10 ms."""
+CHANGED_JOBS_MAX = 128
+"""Jobs per ChangeJobs: about 10 ms."""
 GROUP_KEY_BYTES_MAX = 160
 FIRE_ITEMS_MAX = 512
 FIRE_RUNS_MAX = 64
@@ -328,6 +330,13 @@ class ResumeJob(Command, frozen=True, kw_only=True, tag="resume_job"):
     body_digest: Digest = b""
 
 
+@since(8)
+class ChangeJobs(Command, frozen=True, kw_only=True, tag="change_jobs"):
+    """Pause, resume or delete several jobs in order. Each gets the reply and the audit entry that it would alone."""
+
+    changes: Annotated[tuple[PauseJob | ResumeJob | DeleteJob, ...], Meta(max_length=CHANGED_JOBS_MAX)]
+
+
 class ReleaseQuarantine(Command, frozen=True, kw_only=True, tag="release_quarantine"):
     """Return a quarantined job to service. Any other job is left unchanged."""
 
@@ -354,6 +363,13 @@ class CreateJobsReply(Reply, frozen=True, kw_only=True, tag="jobs"):
     """One reply per create, in order."""
 
     replies: tuple[JobReply, ...]
+
+
+@since(8)
+class ChangeJobsReply(Reply, frozen=True, kw_only=True, tag="changed_jobs"):
+    """One reply per change, in order."""
+
+    replies: tuple[JobReply | PlainReply, ...]
 
 
 # Backfills and calendars
@@ -1321,6 +1337,7 @@ AnyCommand = (
     | DeleteJob
     | PauseJob
     | ResumeJob
+    | ChangeJobs
     | ReleaseQuarantine
     | ReportStall
     | PutCalendar
@@ -1398,6 +1415,7 @@ AnyReply = (
     PlainReply
     | JobReply
     | CreateJobsReply
+    | ChangeJobsReply
     | TeamReply
     | RunReply
     | LeaseReply

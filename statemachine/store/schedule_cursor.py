@@ -123,13 +123,14 @@ def set_first_ticks(ctx: ApplyContext, jobs: Sequence[Job]) -> None:
     ctx.transaction.insert_all(keys, values, db=ctx.tables.due)
 
 
-def clear_next_due(ctx: ApplyContext, job: Job) -> None:
-    """Remove the job's next tick from the `due` index."""
-    due_ms = next_tick(ctx.transaction, ctx.tables, job)
-    if due_ms is not None:
+def clear_next_due(ctx: ApplyContext, job: Job) -> int | None:
+    """Remove the job's next tick from the `due` index. Return its cursor, which a paused job has too."""
+    due_ms = first_unrecorded(ctx.transaction, ctx.tables, job)
+    if due_ms is not None and job.paused_ms is None:
         key = tick_key(due_ms, job.job_id)
         found = ctx.transaction.delete(key, db=ctx.tables.due)
         assert found, "a job's next tick must be in the due index"
+    return due_ms
 
 
 def notify_bucket_owner(ctx: ApplyContext, job_id: str, at_ms: int) -> None:

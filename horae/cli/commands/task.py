@@ -142,13 +142,15 @@ def purge(
     Example:
       horae task purge shop remind --yes
     """
-    if not (yes or sys.stdin.isatty()):
-        raise click.UsageError("Purging needs confirmation, but input is not interactive. Pass --yes.")
-    counted = call(server, lambda client: client.preview_purge(application, name, team, future=future))
-    if counted["deleted"] and not yes:
-        calls = plural(counted["deleted"], "waiting or future call" if future else "waiting call")
-        click.confirm(f"Delete {calls} of {name}?", abort=True, err=True)
-    as_of = counted["as_of"]
+    as_of = None
+    if not yes:
+        if not sys.stdin.isatty():
+            raise click.UsageError("Purging needs confirmation, but input is not interactive. Pass --yes.")
+        counted = call(server, lambda client: client.preview_purge(application, name, team, future=future))
+        if counted["deleted"]:
+            calls = plural(counted["deleted"], "waiting or future call" if future else "waiting call")
+            click.confirm(f"Delete {calls} of {name}?", abort=True, err=True)
+        as_of = counted["as_of"]
     deleted = call(server, lambda client: client.purge_task(application, name, team, future=future, as_of=as_of))
     hint = "" if deleted or future else "; --future also deletes those that are not due"
     show({"deleted": deleted}, output, lambda _: f"{plural(deleted, 'call')} deleted{hint}")

@@ -4,18 +4,20 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from typing import Literal
 
 import click
 
 from horae.cli.job.selection import Selection
 from horae.cli.support.api import CommandFailed, call, format_rejection
-from horae.cli.support.changes import Step, StepResult, rejection_of, send_steps, step, try_steps
+from horae.cli.support.changes import Step, StepResult, rejection_of, send_steps, try_steps
 from horae.cli.support.effects import effects_of, format_effects, warn_not_effective
 from horae.cli.support.output import PROGRESS_MIN_ITEMS, Json, progress, sanitize, show
 from node.base.wording import plural
 lazy from horae_sdk import AsyncClient, NoQuorum
 
-CONFIRMATION_NAMES_MAX = 20
+NAMES_SHOWN_MAX = 20
+"""Jobs that are named in a question, a result or a list of errors. A dry run and `--output json` name all."""
 
 
 @dataclass(kw_only=True)
@@ -23,7 +25,7 @@ class BulkOperation:
     """An operation on several jobs. `result` names a changed job's result, such as "paused"."""
 
     result: str
-    operation: str
+    operation: Literal["pause_job", "resume_job", "delete_job"]
     body: Json = field(default_factory=dict)
     is_needed: Callable[[Json], bool] = lambda job: True
     question: str | None = None
@@ -38,7 +40,7 @@ class BulkOperation:
         def on_unknown(name: str, error: str) -> None:
             self._items.append(_item({"team": selection.team, "name": name}, "failed", error=error))
 
-        jobs = call(server, lambda client: selection.jobs(client, on_unknown))
+        jobs = call(server, lambda client: selection.jobs(client, on_unknown, is_brief=True))
         if not jobs and not self._items:
             raise CommandFailed("No jobs match the selection.")
         total = len(jobs) + len(self._items)
@@ -58,7 +60,7 @@ class BulkOperation:
 
     def _step(self, job: Json) -> Step:
         version = job["version"] if self.requires_version else None
-        return {**step(self.operation, job, self.body), "job_id": job["job_id"], "version": version}
+        return {"operation": self.operation, "job_id": job["job_id"], "version": version, "body": self.body}
 
     async def _try_all(self, client: AsyncClient, jobs: Sequence[Json]) -> None:
         results = await try_steps(client, list(map(self._step, jobs)))
@@ -84,9 +86,11 @@ class BulkOperation:
         summary = {name: counts[name] for name in (self.result, "unchanged", "failed")}
         summary["not_confirmed"] = total - len(items)
         show({"dry_run": is_dry_run, "items": items, "summary": summary}, output, lambda done: "\n".join(_lines(done)))
-        for item in items:
-            if item["result"] == "failed":
-                click.echo(f"{click.style('failed', fg='red')} {_name(item)}: {item['error']}", err=True)
+        failures = [item for item in items if item["result"] == "failed"]
+        for item in failures[:NAMES_SHOWN_MAX]:
+            click.echo(f"{click.style('failed', fg='red')} {_name(item)}: {item['error']}", err=True)
+        if len(failures) > NAMES_SHOWN_MAX:
+            click.echo(f"and {len(failures) - NAMES_SHOWN_MAX} more (--output json lists them all)", err=True)
         if not all(item["effective"] for item in items):
             warn_not_effective()
 
@@ -105,8 +109,9 @@ def _lines(done: Json) -> Iterator[str]:
         is_planned = done["dry_run"] and result not in ("unchanged", "failed", "not_confirmed")
         return f"would be {result}" if is_planned else result.replace("_", " ")
 
+    is_listed = done["dry_run"] or len(done["items"]) <= NAMES_SHOWN_MAX
     for item in done["items"]:
-        if item["result"] != "failed":
+        if is_listed and item["result"] != "failed":
             yield f"{label(item['result'])} {_name(item)}{format_effects(item)}"
     counts = ", ".join(f"{count} {label(name)}" for name, count in done["summary"].items() if count)
     yield ("dry run: " if done["dry_run"] else "") + counts + format_effects(effects_of(*done["items"]))
@@ -117,10 +122,10 @@ def _confirm(verb: str, jobs: Sequence[Json]) -> None:
     question = f"{verb} {plural(len(jobs), 'job')}?"
     if not is_interactive():
         raise click.UsageError(f"{question} Input is not interactive, so pass --yes, or list them with --dry-run.")
-    for job in jobs[:CONFIRMATION_NAMES_MAX]:
+    for job in jobs[:NAMES_SHOWN_MAX]:
         click.echo(f"  {_name(job)}", err=True)
-    if len(jobs) > CONFIRMATION_NAMES_MAX:
-        click.echo(f"  and {len(jobs) - CONFIRMATION_NAMES_MAX} more (--dry-run lists them all)", err=True)
+    if len(jobs) > NAMES_SHOWN_MAX:
+        click.echo(f"  and {len(jobs) - NAMES_SHOWN_MAX} more (--dry-run lists them all)", err=True)
     click.confirm(question, abort=True, err=True)
 
 

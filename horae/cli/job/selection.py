@@ -22,13 +22,17 @@ class Selection(NamedTuple):
     is_all: bool
     """Whether --all was given."""
 
-    async def jobs(self, client: AsyncClient, on_unknown: Callable[[str, str], None] | None = None) -> list[Json]:
+    async def jobs(
+        self, client: AsyncClient, on_unknown: Callable[[str, str], None] | None = None, *, is_brief: bool = False
+    ) -> list[Json]:
         """Return the selected jobs, each once, in the order of `names` or else by team and name.
 
         An unknown or ambiguous name is passed to `on_unknown` with the error message, or else raises CommandFailed.
+        With `is_brief`, a job may have only the fields of its summary.
         """
         if not self.names:
-            jobs: list[Json] = [job async for job in client.all_jobs(team=self.team, label=self.selector)]
+            listing = client.job_summaries if is_brief else client.all_jobs
+            jobs: list[Json] = [job async for job in listing(team=self.team, label=self.selector)]
             return sorted(jobs, key=lambda job: (job["team"], job["name"]))
         found: dict[str, Json] = {}
 

@@ -1,7 +1,7 @@
 // Bulk actions on jobs: one dialog that counts the jobs, asks for confirmation, shows progress and lists the failures.
 
 import { element } from "../lib/dom.js";
-import { jobPath, LIST_LIMIT_MAX, read, write } from "../lib/api.js";
+import { jobPath, LIST_LIMIT_MAX, Problem, read, write } from "../lib/api.js";
 import { newIdempotencyKey } from "../lib/repeats.js";
 import { leaving } from "../lib/token.js";
 import { sleep } from "../lib/clock.js";
@@ -12,11 +12,13 @@ import { errorNotice } from "../components/problems.js";
 import { warningsOf } from "./job_actions.js";
 
 const CONCURRENCY = 4;
+const CHANGES_PER_REQUEST = 250;
 const NAMES_SHOWN_MAX = 5;
 const FAILURES_SHOWN_MAX = 50;
 const THROTTLED_WAIT_MS = 1000;
 
-/** `skips(job)` is true for a job that is left out, and `skipped` describes such jobs. */
+/** `skips(job)` is true for a job that is left out, and `skipped` describes such jobs. An action with an `operation`
+ * goes to /v1/changes, for many jobs at once. */
 export const ACTIONS = [
   {
     verb: "Pause",
@@ -26,7 +28,7 @@ export const ACTIONS = [
     hasReason: true,
     skips: (job) => job.state !== "active",
     skipped: "already paused or quarantined",
-    send: (id, key, reason) => write("POST", jobPath(id, ":pause"), reason ? { reason } : {}, { key }),
+    operation: "pause_job",
   },
   {
     verb: "Resume",
@@ -35,14 +37,13 @@ export const ACTIONS = [
     message: "Each job continues with its next tick. The ticks of the pause are skipped.",
     skips: (job) => job.state !== "paused",
     skipped: "not paused",
-    send: (id, key) => write("POST", jobPath(id, ":resume"), {}, { key }),
+    operation: "resume_job",
   },
   {
     verb: "Run",
     done: "triggered",
     role: "operator",
     message: "Each job gets one manual run now, even if it is paused.",
-    send: (id, key) => write("POST", jobPath(id, ":run"), {}, { key }),
   },
   {
     verb: "Delete",
@@ -50,7 +51,7 @@ export const ACTIONS = [
     role: "editor",
     style: "danger",
     message: "This cannot be undone. No further runs will start. The history is kept until its retention period ends.",
-    send: (id) => write("DELETE", jobPath(id)).catch((problem) => (problem.status === 404 ? {} : Promise.reject(problem))),
+    operation: "delete_job",
   },
 ];
 
@@ -116,7 +117,7 @@ class BulkDialog {
     this.#show("Counting the matching jobs", status, { leave: { label: "Cancel" } });
     let cursor;
     do {
-      const { body } = await read("/v1/jobs", { query: { ...query, limit: LIST_LIMIT_MAX, cursor }, signal: this.#work.signal });
+      const { body } = await read("/v1/job-summaries", { query: { ...query, limit: LIST_LIMIT_MAX, cursor }, signal: this.#work.signal });
       for (const { job_id, name, state } of body.items) if (!excluded.has(job_id)) jobs.set(job_id, { job_id, name, state });
       status.textContent = `${count(jobs.size, "job")} so far…`;
       cursor = body.next_cursor;
@@ -154,12 +155,20 @@ class BulkDialog {
     let next = 0;
     const sendAll = async () => {
       while (next < jobs.length && !work.signal.aborted) {
-        const job = jobs[next++];
-        await this.#send(job, work.signal).catch((problem) => {
-          failures.push({ job, problem });
-          if ([0, 401].includes(problem.status) || problem.isNoQuorum) work.abort(); // The other jobs would fail too.
-        });
-        progress.value += 1;
+        const batch = jobs.slice(next, next + (this.action.operation ? CHANGES_PER_REQUEST : 1));
+        next += batch.length;
+        const results = await this.#send(batch, work.signal).catch((problem) => batch.map(() => ({ problem })));
+        for (const [index, { problem, effective, dropped_runs }] of results.entries()) {
+          if (problem) {
+            failures.push({ job: batch[index], problem });
+            if ([0, 401].includes(problem.status) || problem.isNoQuorum) work.abort(); // The other jobs would fail too.
+          } else {
+            this.#succeeded += 1;
+            this.#dropped += dropped_runs ?? 0;
+            this.#isEffective &&= effective !== false;
+          }
+        }
+        progress.value += batch.length;
         status.textContent = `${progress.value} of ${jobs.length}${failures.length ? `, ${failures.length} failed` : ""}`;
       }
     };
@@ -169,19 +178,30 @@ class BulkDialog {
     this.#report(failures, jobs.slice(next));
   }
 
-  /** A request in flight is never aborted, so that the result says what happened to every job. */
-  async #send(job, signal) {
+  /** Return a result for each job. A request in flight is never aborted, so that it is known what happened to every job. */
+  async #send(jobs, signal) {
     try {
-      const response = await this.action.send(job.job_id, `${this.#key}-${job.job_id}`, this.#reason);
-      this.#succeeded += 1;
-      this.#dropped += response.dropped_runs ?? 0;
-      this.#isEffective &&= response.effective !== false;
+      return this.action.operation ? await this.#change(jobs) : [await this.#run(jobs[0])];
     } catch (problem) {
       if (problem.status !== 429) throw problem;
       await sleep(THROTTLED_WAIT_MS, signal).catch(() => {});
       if (signal.aborted) throw problem;
-      await this.#send(job, signal);
+      return this.#send(jobs, signal);
     }
+  }
+
+  #run({ job_id }) {
+    return write("POST", jobPath(job_id, ":run"), {}, { key: `${this.#key}-${job_id}` });
+  }
+
+  async #change(jobs) {
+    const { operation } = this.action;
+    const body = this.#reason ? { reason: this.#reason } : {};
+    const { results } = await write("POST", "/v1/changes", { changes: jobs.map(({ job_id }) => ({ operation, job_id, body })) });
+    return results.map(({ problem, ...result }) => {
+      const isDone = !problem || (operation === "delete_job" && problem.status === 404);
+      return isDone ? result : { problem: new Problem(problem) };
+    });
   }
 
   #report(failures, untouched) {

@@ -58,7 +58,7 @@ CLOCK_OFF = (
     "This is expected for a few seconds after a restart, downtime or a clock jump, until the node has "
     "learned the cluster time: wait and retry. If it lasts longer, check time synchronization."
 )
-_Audited = commands.AuditedCommand | NoteAction
+_Audited = commands.AuditedCommand | commands.ChangeJobs | NoteAction
 """Other commands are a target's reports, which the run records, or steps of a request that has its own entry."""
 
 

@@ -1,6 +1,6 @@
 """Reads of jobs, their versions and their schedules."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Unpack
 
 from node.interface.edits import Step, find_pair
@@ -55,10 +55,10 @@ class JobReads(BaseService):
             views = [None if job is None else job_view(view, job) async for job in in_turns(jobs)]
         return dict(zip(names, views, strict=False))
 
-    async def live_jobs(self, names: Sequence[JobName]) -> Sequence[Job | NotFound]:
+    async def live_jobs(self, refs: Sequence[JobRef]) -> Sequence[Job | NotFound]:
         """Return the records of jobs as of one moment, without their status."""
         async with self._reads.scan_at(await self._reads.read_index()) as (view, _):
-            return [find_job(view, name) or NotFound.of("job", str(name)) async for name in in_turns(names)]
+            return [find_job(view, ref) or NotFound.of("job", str(ref)) async for ref in in_turns(refs)]
 
     async def id_of(self, name: JobName, *, consistency: Consistency = "linearizable") -> str:
         """Return the ID of the job that has this name. Raise NotFound."""
@@ -72,10 +72,19 @@ class JobReads(BaseService):
 
         `next_run_at` sorts by the next unfired tick, which can follow a run that was created ahead of its start.
         """
+        return await self._page_of(job_view, where, sort, page)
+
+    async def records(self, *, where: JobFilter, **page: Unpack[PageOptions]) -> JobPage[Job]:
+        """Like `list`, without the status of the jobs, which is most of its cost."""
+        return await self._page_of(lambda _, job: job, where, None, page)
+
+    async def _page_of[Item](
+        self, item_of: Callable[[ReadView, Job], Item], where: JobFilter, sort: JobSort | None, page: PageOptions
+    ) -> JobPage[Item]:
         index, after, limit = await self._reads.start_page(listing_of(sort), page)
         async with self._reads.scan_at(index) as (view, read):
             found = await find_jobs(view, where, sort, after, limit)
-            items = [job_view(view, job) async for job in in_turns(found.jobs)]
+            items = [item_of(view, job) async for job in in_turns(found.jobs)]
         cursor = self._reads.scan_cursor(listing_of(sort), found.place)
         return JobPage(items=items, next_cursor=cursor, read=read, scanned=found.scanned)
 

@@ -1,17 +1,18 @@
 """The service that pauses, resumes and purges a task."""
 
-from node.interface.errors import NotFound
+from node.interface.errors import HoraeError, NotFound, PreconditionFailed
 from node.interface.jobs import JobFilter
 from node.interface.tasks import PurgedResponse, PurgeScope
 from node.policy.keys import is_waiting
 from node.service.core.base import BaseService, Dependencies
 from node.service.core.paging import in_turns
-from node.service.core.proposer import expect_ok, in_slices
+from node.service.core.proposer import expect_ok, later_part
 from node.service.jobs import Jobs
+from node.service.state_changes import Delete
 from statemachine.model.records import Job
 from statemachine.model.targets import APPLICATION_NAME, TASK_NAME
 from statemachine.model.tasks import Task, task_job_name
-from statemachine.protocol.commands import DeleteJob, PauseTask, ResumeTask
+from statemachine.protocol.commands import PauseTask, ResumeTask
 from statemachine.store.tasks import application_key, task_key, task_key_for
 
 PURGE_PAGE = 500
@@ -41,7 +42,7 @@ class TaskControls(BaseService):
             await self._require(team, application, task)
         key = task_key(application_key(team, application), task)
         where = JobFilter(team=team, prefix=task_job_name(application, task, ""), calls=True)
-        page = await self._jobs.list(where=where, limit=PURGE_PAGE, cursor=cursor)
+        page = await self._jobs.records(where=where, limit=PURGE_PAGE, cursor=cursor)
         now_ms = self._clock.wall_ms()
         as_of_ms = now_ms if scope.as_of is None else min(scope.as_of, now_ms)
 
@@ -51,14 +52,21 @@ class TaskControls(BaseService):
             return is_of_task and is_in_time and job.updated_ms <= as_of_ms
 
         async with self._reads.scan_at(0) as (view, _):
-            calls = (one.job for one in page.items if is_selected(one.job))
+            calls = filter(is_selected, page.items)
             jobs = [job async for job in in_turns(calls) if is_waiting(view, job)]
-        deleted = len(jobs) if scope.dry_run else await self._delete(jobs, now_ms)
+        deleted = len(jobs) if scope.dry_run else await self._delete(jobs)
         return PurgedResponse(deleted=deleted, as_of=as_of_ms, next_cursor=page.next_cursor)
 
-    async def _delete(self, jobs: list[Job], now_ms: int) -> int:
-        deletes = [DeleteJob(now_ms=now_ms, job_id=job.job_id, expected_version=job.version) for job in jobs]
-        return sum(reply.code == "ok" for reply in await in_slices(self._proposer.propose, deletes))
+    async def _delete(self, jobs: list[Job]) -> int:
+        """Return the number of deleted calls. One that has changed or ended since it was selected is left alone."""
+        deletes = [Delete(job_id=job.job_id, expected_version=job.version) for job in jobs]
+        errors = [one for one in await self._jobs.commit_changes(deletes) if isinstance(one, HoraeError)]
+        deleted = len(jobs) - len(errors)
+        failures = [error for error in errors if not isinstance(error, NotFound | PreconditionFailed)]
+        if failures:
+            with later_part(is_later=deleted > 0 or not all(error.definite for error in failures)):
+                raise failures[0]
+        return deleted
 
     async def _propose(self, command: PauseTask | ResumeTask) -> None:
         reply = await self._proposer.propose(command)

@@ -238,6 +238,10 @@ class Client:
         """Iterate over all jobs that match the filters of `jobs`."""
         return items_of(lambda cursor: self.jobs(limit=PAGE_ITEMS_MAX, cursor=cursor, **filters))
 
+    def job_summaries(self, **filters: Sequence[str] | None) -> Iterator[models.JobSummaryResponse]:
+        """Like `all_jobs` without `sort`, but several times as fast, with only the fields that `make_changes` needs."""
+        return items_of(lambda cursor: self._get("/v1/job-summaries", limit=PAGE_ITEMS_MAX, cursor=cursor, **filters))
+
     def deleted_jobs(
         self, name: str, *, team: str | None = None, limit: int | None = None, cursor: str | None = None
     ) -> models.DeletedJobPageResponse:

@@ -91,6 +91,8 @@ CASES: list[tuple[str, str, Any, int]] = [
     ("GET /v1/cluster/unrunnable-jobs", "", None, 403),
     ("GET /v1/events", "", None, 200),
     ("GET /v1/events", "team={team}", None, 200),
+    ("GET /v1/job-summaries", "", None, 200),
+    ("GET /v1/job-summaries", "team={team}", None, 403),
     ("GET /v1/deleted-jobs", "name=gone", None, 200),
     ("GET /v1/deleted-jobs", "name=gone&team={team}", None, 403),
     ("GET /v1/labels", "", None, 200),

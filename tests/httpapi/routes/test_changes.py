@@ -9,6 +9,8 @@ from httpapi.middleware.authorization import Access
 from node.interface.errors import Unavailable
 from tests.support.httpapi.backend import JOB, Backend
 from tests.support.httpapi.fixtures import serve
+from tests.support.planted_bugs import plant_bug
+from tests.support.statemachine.driver import set_version
 
 
 def create(name: str, **fields: Any) -> dict[str, Any]:
@@ -67,3 +69,46 @@ async def test_each_change_needs_its_own_role_and_is_audited(backend: Backend) -
         audit = await (await api.get("/v1/audit", headers=await backend.auth())).json()
     assert states(backend) == {"a": True, "b": False}
     assert [entry["outcome"] for entry in audit["items"] if "pause" in entry["verb"]] == ["ok"]
+
+
+def by_id(operation: str, job_ids: list[str]) -> list[dict[str, Any]]:
+    return [{"operation": f"{operation}_job", "job_id": job_id} for job_id in job_ids]
+
+
+@pytest.mark.parametrize(("version", "commands"), [(7, 5), (8, 2)])
+async def test_selected_jobs_share_commands_if_the_version_allows(
+    api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch, version: int, commands: int
+) -> None:
+    set_version(backend.log.shared.machine, version)
+    monkeypatch.setattr("node.service.jobs.commits.CHANGED_JOBS_MAX", 3)
+    for name in "abcdef":
+        await backend.create_job(name=name, labels={} if name == "f" else {"db": "orders"})
+    for operation, state in (("pause", "active"), ("resume", "paused"), ("delete", "active")):
+        selected = (await (await api.get("/v1/job-summaries?label=db")).json())["items"]
+        assert [(job["name"], job["state"]) for job in selected] == [(name, state) for name in "abcde"]
+        backend.log.shared.commands.clear()
+        assert await statuses(api, *by_id(operation, [job["job_id"] for job in selected])) == [200] * 5
+        assert len(backend.log.shared.commands) == commands
+    assert states(backend) == {"f": False}
+    audit = (await (await api.get("/v1/audit?about=c")).json())["items"]
+    assert [entry["verb"] for entry in audit] == ["delete_job", "resume_job", "pause_job"]
+
+
+async def test_another_teams_job_is_not_found_by_its_id(backend: Backend) -> None:
+    job_ids = [await backend.create_job(name=team, team=team) for team in ("blue", "red")]
+    async with serve(backend, access=Access(requires_tokens=True)) as api:
+        headers = await backend.auth("editor", "blue")
+        for path in ("/v1/changes:validate", "/v1/changes"):
+            changes = [*by_id("pause", [*job_ids, "", "~"]), by_id("delete", job_ids)[1] | {"version": 7}]
+            assert await statuses(api, *changes, path=path, headers=headers) == [200, 404, 404, 404, 404]
+    assert states(backend) == {"blue": True, "red": False}
+
+
+@pytest.mark.plants_bug
+async def test_a_job_that_fails_its_command_does_not_fail_the_others(
+    api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    job_ids = [await backend.create_job(name=name) for name in ("a", "broken", "z")]
+    plant_bug(monkeypatch, "statemachine.jobs.delete.remove_job", "broken")
+    assert await statuses(api, *by_id("delete", job_ids)) == [200, 500, 200]
+    assert list(states(backend)) == ["broken"]

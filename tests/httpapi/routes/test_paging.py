@@ -218,6 +218,7 @@ del JOB_QUERIES["q=JOB"]  # Without `sort`, the order of a search depends on the
 BY_RUN_ID = (("run_id",), True)
 CASES = {
     "/v1/jobs": Case(jobs, JOB_QUERIES),
+    "/v1/job-summaries": Case(jobs, {query: count for query, count in JOB_FILTERS.items() if query != "q=JOB"}),
     "/v1/upcoming": Case(upcoming, {"": 9, "team=red": 5, "within=15m": 5, "from={later}&within=30m": 4}, ("at",)),
     "/v1/jobs/{job_id}/runs": Case(runs, {"": 4, "state=dead": 3, "from={tick2}": 3, "to={tick4}": 3}, *BY_RUN_ID),
     "/v1/runs": Case(runs, RUN_FILTERS, *BY_RUN_ID),

@@ -19,6 +19,7 @@ ROUTE_ROLES = {
     "GET /v1/runs/{run_id}/request": "viewer",
     "GET /v1/runs/{run_id}/nodes": "viewer",
     "GET /v1/runs/{run_id}/log": "viewer",
+    "GET /v1/job-summaries": "viewer",
     "GET /v1/deleted-jobs": "viewer",
     "GET /v1/labels": "viewer",
     "GET /v1/overview": "viewer",

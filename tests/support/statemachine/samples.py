@@ -30,6 +30,7 @@ COMMANDS: list[c.Command] = [
     c.PutJob(now_ms=1, job=HTTP_JOB),
     c.CreateJobs(now_ms=1, creates=(put_job(key="k:1"), put_job("B"))),
     c.DeleteJob(now_ms=1, job_id="A"),
+    c.ChangeJobs(now_ms=1, changes=(c.PauseJob(now_ms=1, job_id="B"), c.DeleteJob(now_ms=1, job_id="B"))),
     c.ReleaseQuarantine(now_ms=1, job_id="A"),
     c.ReportStall(now_ms=1, run_id="A", reason="stalled"),
     c.PauseJob(now_ms=1, job_id="A", reason="why", expected_version=1, idempotency_key="k"),

@@ -131,3 +131,10 @@ def test_the_name_of_a_task_or_a_finished_call_leads_to_its_command(horae: Horae
     assert "`horae task status shop remind 'a b.c'`" in horae("job", "show", "shop.remind.a b.c", exit_code=1).stderr
     assert "horae task" not in horae("job", "show", "shop.remnid", exit_code=1).stderr
     assert "horae task" not in horae("job", "show", "other.remind", exit_code=1).stderr
+
+
+def test_a_purge_works_while_the_disk_is_low(horae: Horae, server: Server) -> None:
+    for key in "12":
+        schedule(horae, "remind", key)
+    server.backend.log.shared.disk_low = True
+    assert lines(horae, "task", "purge", "shop", "remind", "--future", "--yes") == ["2 calls deleted"]

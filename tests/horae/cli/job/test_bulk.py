@@ -99,3 +99,12 @@ def test_a_lasting_rate_limit_is_reported(
     throttle(monkeypatch, 1000)
     monkeypatch.setattr("horae.cli.support.client.THROTTLED_FOR_S", 0.01)
     assert json.loads(horae("job", "pause", "-l", "env=prod", exit_code=1).stdout)["summary"]["failed"] == 2
+
+
+def test_many_jobs_get_a_summary(horae: Horae, jobs: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("horae.cli.job.bulk.NAMES_SHOWN_MAX", 2)
+    assert len(horae("job", "pause", "--all", "--dry-run", "-o", "table").stdout.splitlines()) == 4
+    assert horae("job", "pause", "--all", "-o", "table").stdout == "3 paused\n"
+    assert results(horae("job", "resume", "--all")) == dict.fromkeys("abc", "resumed")
+    failed = horae("job", "pause", "x", "y", "z", "-o", "table", exit_code=1)
+    assert (failed.stdout, failed.stderr.count("failed"), "1 more" in failed.stderr) == ("3 failed\n", 2, True)
