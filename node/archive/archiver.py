@@ -8,6 +8,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
+from itertools import batched, chain
 from pathlib import Path
 
 from node.archive.compaction import expired_files, find_kept_runs, merges
@@ -94,27 +95,23 @@ class Archiver(NodePart):
         return False
 
     async def _archive(self, batch: Batch) -> None:
-        draft = _draft(batch.partition.keep_hours, batch.due_ms, batch.ended_ms, len(batch.items))
+        draft = _draft(batch.partition.keep_hours, batch.due_ms, batch.ended_ms, len(batch))
         await self._right_of_way.wait()
         async with self._incoming(0) as incoming:
             await asyncio.to_thread(_write, incoming, batch)
             async with self._changing:
                 file = await self._manifest.add(incoming, draft)
-                await self._delete_runs(file, batch.items)
+                await self._delete_runs(file, batch)
         logger.info("archived %d runs in %s (%d bytes)", file.runs, file.path, file.size_bytes)
 
-    async def _delete_runs(self, file: HistoryFile, items: list[tuple[str, int]]) -> None:
+    async def _delete_runs(self, file: HistoryFile, batch: Batch) -> None:
         """Delete the runs in batches, one at a time, so that other commands are applied in between."""
-        by_job: dict[str, list[tuple[str, int]]] = {}
-        for start in range(0, len(items), ARCHIVED_RUNS_MAX):
-            for item in items[start : start + ARCHIVED_RUNS_MAX]:
-                by_job.setdefault(item[0][13:], []).append(item)
-            await asyncio.sleep(0)
-        items = [item for runs in by_job.values() for item in runs]
-        for start in range(0, len(items), ARCHIVED_RUNS_MAX):
+        for items in batched(chain.from_iterable(batch.by_job.values()), ARCHIVED_RUNS_MAX, strict=False):
             started_s = self._clock.monotonic()
-            runs = tuple(items[start : start + ARCHIVED_RUNS_MAX])
-            await self._manifest.propose(ArchiveRuns(now_ms=self._clock.wall_ms(), file=file, runs=runs))
+            runs, spare = zip(*items, strict=True)
+            ticks = tuple(filter(None, spare))
+            command = ArchiveRuns(now_ms=self._clock.wall_ms(), file=file, runs=runs, spare_ticks=ticks)
+            await self._manifest.propose(command)
             if self.lag_s < YIELDING_LAG_MAX_S:
                 await self._right_of_way.rest(self._clock.monotonic() - started_s)
 

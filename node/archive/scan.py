@@ -12,10 +12,11 @@ from typing import Any, NamedTuple
 
 from node.base.config import ArchiveSettings
 from node.base.right_of_way import RightOfWay
-from statemachine.history.archive import StoredRun
+from statemachine.history.archive import NeededTimes, StoredRun
 from statemachine.history.retention import ended_ms, may_fire_again, retention_of
 from statemachine.model.history_files import DAY_MS
 from statemachine.model.records import FINAL_STATES, Run, Team
+from statemachine.protocol.commands import SpareTicks
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 lazy from node.archive.parquet.columns import table_of
@@ -48,20 +49,26 @@ def partition_of(due_ms: int, ended_at_ms: int, keep_hours: int | None) -> Parti
     return Partition(day, keep_hours, ended_day if ended_day > day + 1 else 0)
 
 
+type Item = tuple[tuple[str, int], SpareTicks | None]
+"""What ArchiveRuns needs for one run: its ID and checksum, and the rows that go with it."""
+
+
 @dataclass(slots=True)
 class Batch:
     """The runs for one file, mostly as Arrow tables, which are smaller than records."""
 
     partition: Partition
-    items: list[tuple[str, int]] = field(default_factory=list)
-    """(run id, checksum), as in ArchiveRuns."""
+    by_job: dict[str, list[Item]] = field(default_factory=dict)
     due_ms: list[int] = field(default_factory=list)
     ended_ms: list[int] = field(default_factory=list)
     _runs: list[Run] = field(default_factory=list)
     _tables: list[Any] = field(default_factory=list)
 
-    def add(self, run: Run, checksum: int) -> None:
-        self.items.append((run.run_id, checksum))
+    def __len__(self) -> int:
+        return len(self.due_ms)
+
+    def add(self, run: Run, checksum: int, spare: SpareTicks | None) -> None:
+        self.by_job.setdefault(run.job_id, []).append(((run.run_id, checksum), spare))
         self.due_ms.append(run.due_ms)
         self.ended_ms.append(ended_ms(run))
         self._runs.append(run)
@@ -89,6 +96,7 @@ class ArchiveScan:
         self._recent_id: str | None = None
         self._sweep_id = ""
         self._batches: dict[Partition, Batch] = {}
+        self._needed: NeededTimes = {}
         self._runs = self._bytes = 0
 
     @property
@@ -103,13 +111,13 @@ class ArchiveScan:
         recent_id = min(self._recent_id or "g", f"{max(before_ms, 0):012x}")
         self._recent_id = await self._scan(recent_id, before_ms, before_ms) or f"{max(before_ms, 0):012x}"
         self._sweep_id = await self._scan(self._sweep_id, int(recent_id[:12], 16), before_ms, PASS_KEPT_MAX) or ""
-        batches, self._batches = self._batches.values(), {}
+        batches, self._batches, self._needed = self._batches.values(), {}, {}
         return [batch for batch in batches if self._is_ready(batch, before_ms)]
 
     def _is_ready(self, batch: Batch, before_ms: int) -> bool:
         """Return whether a batch is large, or has waited long enough. Small backfills would make a file per day."""
         has_waited = min(batch.ended_ms) < before_ms - self._settings.wait_s * 1000 and not batch.partition.late_day
-        return has_waited or len(batch.items) >= self._settings.file_runs_min
+        return has_waited or len(batch) >= self._settings.file_runs_min
 
     async def _scan(self, after_id: str, due_before_ms: int, before_ms: int, kept_max: int | None = None) -> str | None:
         """Collect runs. Return the id at which a limit stopped the scan, or None if it reached `due_before_ms`."""
@@ -130,11 +138,12 @@ class ArchiveScan:
     def _collect(self, view: ReadView, rows: list[StoredRun], before_ms: int) -> int:
         """Add the runs that may be archived to their batches, and return their number."""
         before, teams = self._runs, dict[str, Team | None]()
+        names_spare_ticks = view.cluster_version() >= 8
         for run, checksum, size_bytes in rows:
-            if run.state not in FINAL_STATES:
+            if run.state not in FINAL_STATES or (stored := view.stored_job(run.job_id)) is None:
                 continue
-            job = view.job(run.job_id)
-            if job is None or not view.is_archivable(job, run, before_ms) or may_fire_again(job, run, before_ms):
+            job = stored.job
+            if not view.is_archivable(job, run, before_ms) or may_fire_again(job, run, before_ms):
                 continue
             if run.team not in teams:
                 teams[run.team] = view.team(run.team)
@@ -143,8 +152,9 @@ class ArchiveScan:
             if keep_runs is not None or (keep_days is not None and keep_days * 24 < KEEP_HOURS[0]):
                 continue
             partition = partition_of(run.due_ms, ended_ms(run), retention_class(keep_days))
-            batch = self._batches.get(partition) or self._batches.setdefault(partition, Batch(partition))
-            batch.add(run, checksum)
+            if (batch := self._batches.get(partition)) is None:
+                batch = self._batches[partition] = Batch(partition)
+            batch.add(run, checksum, view.spare_ticks(stored, run, self._needed) if names_spare_ticks else None)
             self._runs += 1
             self._bytes += size_bytes
         return self._runs - before

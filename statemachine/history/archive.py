@@ -2,11 +2,14 @@
 
 The run of a job's last tick is deleted too, but its row in `job_runs` stays as a *stub*. The stub stores the next tick,
 and keeps an update or resume from firing the tick again. It is deleted with the job's next archived run.
+
+The leader finds the *spare* rows while it reads the runs for a file. The apply does not search for them again. It only
+compares checksums, which prove that the run is the one in the file, and that the job is the one that the leader saw.
 """
 
-from collections.abc import Iterable, Iterator
-from itertools import groupby
-from operator import itemgetter
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from operator import attrgetter, itemgetter
 from typing import NamedTuple
 from zlib import crc32
 
@@ -19,15 +22,17 @@ from statemachine.history.retention import doubted_from_ms, earliest_ms, ended_m
 from statemachine.model.history_files import DAY_MS, HistoryFile
 from statemachine.model.limits import ARCHIVE_AFTER_MS, STUBS_DELETED_MAX
 from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
-from statemachine.protocol.codec import decode_run, encode
-from statemachine.protocol.commands import ArchiveRuns, ChangeHistoryFiles, PlainReply, RestoreRun
+from statemachine.protocol.codec import decode_job, decode_run, encode
+from statemachine.protocol.commands import ArchiveRuns, ChangeHistoryFiles, PlainReply, RestoreRun, SpareTicks
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.expired_ticks import add_expired, files_scope
-from statemachine.store.keys import dead_key, job_id_of, parse_run_id
+from statemachine.store.job_rows import JobRows
+from statemachine.store.keys import dead_key, parse_run_id, run_id_of
 from statemachine.store.manifest import file_key, read_history_status
 from statemachine.store.schedule_cursor import last_version
 from statemachine.store.tables import HISTORY_KEY, Tables
+lazy from statemachine.upgrade.version_7 import archived_ticks
 
 
 class StoredRun(NamedTuple):
@@ -36,6 +41,18 @@ class StoredRun(NamedTuple):
     run: Run
     checksum: int
     size_bytes: int
+
+
+class StoredJob(NamedTuple):
+    """A live or deleted job, its `SpareTicks.job_checksum` and its rows."""
+
+    job: Job
+    checksum: int
+    rows: JobRows
+
+
+type NeededTimes = dict[tuple[str, int], int | None]
+"""`revisited_from_ms` by job ID and checksum. It never falls while the job is unchanged, so one scan can reuse it."""
 
 
 # Scanning, outside apply
@@ -50,16 +67,67 @@ def stored_runs(transaction: Transaction, tables: Tables, after_id: str, before_
         yield StoredRun(decode_run(value), crc32(value), len(value))
 
 
+def stored_job(transaction: Transaction, tables: Tables, job_id: str) -> StoredJob | None:
+    """Return a job, or the last version of a deleted one, or None if retention has removed it."""
+    rows = JobRows(transaction, tables, job_id)
+    value = transaction.get(rows.shelved_id, b"", db=tables.jobs)
+    job = decode_job(value) if value else last_version(transaction, tables, job_id)
+    return None if job is None else StoredJob(job, crc32(value), rows)
+
+
 def is_archivable(transaction: Transaction, tables: Tables, job: Job, run: Run, ended_before_ms: int) -> bool:
     """Return whether ArchiveRuns would delete a run of this job that ended before `ended_before_ms`."""
-    if job.quarantine is not None or run.state not in FINAL_STATES or ended_ms(run) >= ended_before_ms:
+    if job.quarantine is not None or not _has_ended(run, ended_before_ms):
         return False
-    # A skipped tick may be re-armed with its fencing token, and a skipped range must not be counted twice.
-    return run.state is not RunState.SKIPPED or not _is_needed(run, needed_from_ms(transaction, tables, job))
+    return run.state is not RunState.SKIPPED or not _is_needed_skip(transaction, tables, job, run)
 
 
-def _is_needed(run: Run, needed_ms: int | None) -> bool:
-    return run.kind is RunKind.SCHEDULED and needed_ms is not None and run.due_ms >= needed_ms
+def _has_ended(run: Run, before_ms: int) -> bool:
+    return run.state in FINAL_STATES and ended_ms(run) < before_ms
+
+
+def _is_needed_skip(transaction: Transaction, tables: Tables, job: Job, skipped: Run) -> bool:
+    """Return whether a skipped tick may be re-armed with its fencing token, or a skipped range be counted twice."""
+    needed_ms = needed_from_ms(transaction, tables, job)
+    return skipped.kind is RunKind.SCHEDULED and is_needed(skipped.due_ms, needed_ms)
+
+
+def find_spare_ticks(
+    transaction: Transaction, tables: Tables, stored: StoredJob, run: Run, known: NeededTimes
+) -> SpareTicks | None:
+    """Return the rows that can be deleted with a run of this job, or None if there are none.
+
+    Only the job's first run in `known` gets the stubs. The runs that follow it in the same scan have none between them.
+    """
+    if run.kind is not RunKind.SCHEDULED:
+        return None
+    key, ticks_ms = (run.job_id, stored.checksum), []
+    if key not in known:
+        known[key] = revisited_from_ms(transaction, tables, stored.job)
+        run_of = partial(_encoded_run, transaction, tables)
+        ticks_ms = stubs_before(stored.rows, run_of, earliest_ms(run.due_ms, known[key]) or 0)
+    if not is_needed(run.due_ms, known[key]):
+        ticks_ms.append(run.due_ms)
+    return SpareTicks(job_id=run.job_id, job_checksum=stored.checksum, due_ms=tuple(ticks_ms)) if ticks_ms else None
+
+
+def stubs_before(rows: JobRows, run_of: Callable[[str], object], before_ms: int) -> list[int]:
+    """Return the due times of the stubs that directly precede a time. Retention deletes any others."""
+    stubs_ms: list[int] = []
+    for due_ms, run_id, _ in rows.ticks_until(before_ms - 1):
+        if len(stubs_ms) == STUBS_DELETED_MAX or run_of(run_id) is not None:
+            break
+        stubs_ms.append(due_ms)
+    return stubs_ms
+
+
+def is_needed(due_ms: int, from_ms: int | None) -> bool:
+    """Return whether a tick must keep its record, given the time from which they must, if there is one."""
+    return from_ms is not None and due_ms >= from_ms
+
+
+def _encoded_run(transaction: Transaction, tables: Tables, run_id: str) -> object:
+    return transaction.get(run_id.encode(), db=tables.runs)
 
 
 # Applying
@@ -90,67 +158,66 @@ def archive_runs(ctx: ApplyContext, command: ArchiveRuns) -> PlainReply:
     """Delete the listed runs, silently skipping those that have changed or must be kept."""
     if not _is_listed(ctx, command.file):
         return PlainReply(code="version_conflict")
-    deleted, doubted_ms = 0, doubted_from_ms(ctx.transaction, ctx.tables)
-    for job_id, items in ctx.each(groupby(command.runs, lambda item: job_id_of(item[0])), itemgetter(0)):
-        if runs := _unchanged(ctx, items):
-            deleted += _delete_runs(ctx, job_id, runs, doubted_ms)
+    deleted = archived_ticks.delete_runs(ctx, command.runs) if ctx.version < 8 else _delete_runs(ctx, command.runs)
+    _delete_ticks(ctx, command.spare_ticks)
     status = read_history_status(ctx.transaction, ctx.tables)
     status = replace(status, runs_archived=status.runs_archived + deleted)
     ctx.transaction.put(HISTORY_KEY, encode(status), db=ctx.tables.meta)
     return PlainReply()
 
 
-def _unchanged(ctx: ApplyContext, items: Iterable[tuple[str, int]]) -> list[Run]:
-    runs, get, table = [], ctx.transaction.get, ctx.tables.runs
-    for run_id, checksum in dict(items).items():
-        value = get(run_id.encode(), db=table)
-        if value is not None and crc32(value) == checksum and not ctx.has_written_run(run_id):
-            runs.append(decode_run(value))
-    return runs
+def _delete_runs(ctx: ApplyContext, items: Sequence[tuple[str, int]]) -> int:
+    """Delete the runs that may be archived, and return their number."""
+    deleted, before_ms = 0, ctx.now_ms - ARCHIVE_AFTER_MS
+    for run_id, checksum in ctx.each(items, itemgetter(0)):
+        run = unchanged_run(ctx, run_id, checksum)
+        if run is None or not _has_ended(run, before_ms) or ctx.is_quarantined(run_id):
+            continue
+        is_skipped = run.state is RunState.SKIPPED  # No other run's job is read.
+        if is_skipped and _is_needed_skip(ctx.transaction, ctx.tables, last_job(ctx, run.job_id), run):
+            continue
+        delete_run(ctx, run)
+        deleted += 1
+    return deleted
 
 
-def _delete_runs(ctx: ApplyContext, job_id: str, runs: list[Run], doubted_ms: int | None) -> int:
-    """Delete those of a job's runs that may be archived, and return their number."""
-    transaction, tables, before_ms = ctx.transaction, ctx.tables, ctx.now_ms - ARCHIVE_AFTER_MS
-    if ctx.is_quarantined(job_id):
-        return 0
-    job = ctx.job(job_id) or last_version(transaction, tables, job_id)
+def unchanged_run(ctx: ApplyContext, run_id: str, checksum: int) -> Run | None:
+    """Return a run if it is stored as it was written to the file."""
+    value = ctx.transaction.get(run_id.encode(), db=ctx.tables.runs)
+    is_unchanged = value is not None and crc32(value) == checksum and not ctx.has_written_run(run_id)
+    return decode_run(value) if is_unchanged else None
+
+
+def last_job(ctx: ApplyContext, job_id: str) -> Job:
+    """Return the live or deleted job of a run."""
+    job = ctx.job(job_id) or last_version(ctx.transaction, ctx.tables, job_id)
     assert job is not None, "a job's last version outlives its runs"
-    runs = [run for run in runs if is_archivable(transaction, tables, job, run, before_ms)]
-    needed_ms = earliest_ms(revisited_from_ms(transaction, tables, job), doubted_ms)
-    for run in runs:
-        if run.kind is RunKind.SCHEDULED:
-            _delete_stubs(ctx, job_id, run.due_ms if needed_ms is None else min(run.due_ms, needed_ms))
-            break
-    for run in runs:
-        ctx.drop_run(run)
-        if not _is_needed(run, needed_ms):
-            _delete_row(ctx, run)
-        if run.state is RunState.DEAD:
-            transaction.delete(dead_key(run.team, run.run_id), db=tables.dead_runs)
-            compact(ctx, dead_run_of(run))
-    return len(runs)
+    return job
 
 
-def _delete_stubs(ctx: ApplyContext, job_id: str, before_ms: int) -> None:
-    """Delete the stubs that directly precede a tick. Retention deletes any others."""
-    rows = ctx.rows(job_id)
-    stubs_ms: list[int] = []
-    for due_ms, run_id, _ in rows.ticks_until(before_ms - 1):
-        if len(stubs_ms) == STUBS_DELETED_MAX or ctx.run(run_id) is not None:
-            break
-        stubs_ms.append(due_ms)
-    for due_ms in stubs_ms:
-        rows.delete_tick(due_ms)
-
-
-def _delete_row(ctx: ApplyContext, run: Run) -> None:
-    if run.kind is RunKind.SCHEDULED:
-        ctx.rows(run.job_id).delete_tick(run.due_ms)
-    else:
+def delete_run(ctx: ApplyContext, run: Run) -> None:
+    """Delete a run that a file holds. A tick keeps its row, which is then a stub."""
+    ctx.drop_run(run)
+    if run.kind is not RunKind.SCHEDULED:
         key = parse_run_id(run.run_id)
         assert key is not None
         ctx.rows(run.job_id).delete(key)
+    if run.state is RunState.DEAD:
+        ctx.transaction.delete(dead_key(run.team, run.run_id), db=ctx.tables.dead_runs)
+        compact(ctx, dead_run_of(run))
+
+
+def _delete_ticks(ctx: ApplyContext, items: Sequence[SpareTicks]) -> None:
+    """Delete the spare rows that are stubs. A job that has changed keeps them until its next archived run."""
+    doubted_ms = doubted_from_ms(ctx.transaction, ctx.tables)
+    for item in ctx.each(items, attrgetter("job_id")):
+        rows = ctx.rows(item.job_id)
+        checksum = crc32(ctx.transaction.get(rows.shelved_id, b"", db=ctx.tables.jobs))
+        if checksum != item.job_checksum or ctx.is_quarantined(item.job_id):
+            continue
+        for due_ms in item.due_ms:
+            if not is_needed(due_ms, doubted_ms) and ctx.run(run_id_of(item.job_id, due_ms)) is None:
+                rows.delete_tick(due_ms)
 
 
 def restore_run(ctx: ApplyContext, command: RestoreRun) -> PlainReply:

@@ -321,7 +321,7 @@ SHELVED_ROWS_MAX = 16
 ARCHIVED_RUNS_MAX = 512
 """Runs deleted per ArchiveRuns: about 10 ms."""
 STUBS_DELETED_MAX = 8
-"""Stubs of one job deleted per ArchiveRuns. A job normally has one."""
+"""Stubs that are deleted with one archived run. A job normally has one."""
 HISTORY_FILES_REMOVED_MAX = 256
 """Files removed from the archive's manifest per command."""
 PRUNED_BACKFILLS_MAX = 64

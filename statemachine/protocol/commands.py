@@ -52,6 +52,7 @@ from statemachine.model.limits import (
     SEALED_ROWS_MAX,
     SECRET_NAME_LENGTH_MAX,
     SLOTS_MAX,
+    STUBS_DELETED_MAX,
     TAGS_MAX,
     TASK_RESULT_BYTES_MAX,
     TEAM_LENGTH_MAX,
@@ -1239,12 +1240,23 @@ class ChangeHistoryFiles(Command, frozen=True, kw_only=True, tag="change_history
     removed: Annotated[tuple[HistoryFile, ...], Meta(max_length=HISTORY_FILES_REMOVED_MAX)] = ()
 
 
+@since(8)
+class SpareTicks(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
+    """Rows in `job_runs` that a job no longer needs once their runs are gone. Ignored if the job has changed."""
+
+    job_id: JobId
+    job_checksum: Count
+    """The CRC-32 of the job's record when the rows were chosen, or 0 for a deleted job."""
+    due_ms: Annotated[tuple[TimeMs, ...], Meta(max_length=STUBS_DELETED_MAX + 1)]
+
+
 class ArchiveRuns(Command, frozen=True, kw_only=True, tag="archive_runs"):
     """Delete runs that a file of the archive holds. Errors: `version_conflict` (the file is not in the manifest)."""
 
     file: HistoryFile
     runs: Annotated[tuple[tuple[RunId, Count], ...], Meta(max_length=ARCHIVED_RUNS_MAX)]
     """(run id, CRC-32 of the record that was written to the file), in order of job and due time."""
+    spare_ticks: Annotated[Annotated[tuple[SpareTicks, ...], Meta(max_length=ARCHIVED_RUNS_MAX)], since(8)] = ()
 
 
 class RestoreRun(Command, frozen=True, kw_only=True, tag="restore_run"):

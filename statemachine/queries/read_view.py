@@ -16,7 +16,15 @@ from statemachine.cluster.integrity import own_report, read_alarms
 from statemachine.dead.index import DeadList
 from statemachine.dead.redrives import current_retries_min
 from statemachine.history.activity import NO_TEAM, Interval, Resolution, count_queued, read_series
-from statemachine.history.archive import StoredRun, is_archivable, stored_runs
+from statemachine.history.archive import (
+    NeededTimes,
+    StoredJob,
+    StoredRun,
+    find_spare_ticks,
+    is_archivable,
+    stored_job,
+    stored_runs,
+)
 from statemachine.history.notifications import read_failures, read_outbox
 from statemachine.history.retention import ExpiredRecords, RetentionRule, find_expired, jobs_to_check
 from statemachine.jobs.completed import crowded_out_before_ms, read_completed
@@ -94,7 +102,7 @@ from statemachine.protocol.codec import (
     decode_token,
     decode_unreachable,
 )
-from statemachine.protocol.commands import RepairTable
+from statemachine.protocol.commands import RepairTable, SpareTicks
 from statemachine.queries.due_index import DueIndex, DuePlace, DueTick, rows_until
 from statemachine.queries.job_index import JobIndex
 from statemachine.queries.renewals import Renewals
@@ -896,6 +904,14 @@ class ReadView(TableReader):
     def stored_runs(self, after_id: str, before_ms: int) -> Iterator[StoredRun]:
         """Yield the runs with ids above `after_id` that were due before `before_ms`, in order of id."""
         return stored_runs(self._transaction, self._tables, after_id, before_ms)
+
+    def stored_job(self, job_id: str) -> StoredJob | None:
+        """Return a live or deleted job with what `spare_ticks` needs."""
+        return stored_job(self._transaction, self._tables, job_id)
+
+    def spare_ticks(self, stored: StoredJob, run: Run, known: NeededTimes) -> SpareTicks | None:
+        """Return the job's rows that ArchiveRuns can delete with one of its runs, or None."""
+        return find_spare_ticks(self._transaction, self._tables, stored, run, known)
 
     def is_archivable(self, job: Job, run: Run, ended_before_ms: int) -> bool:
         """Return whether the job's run ended before `ended_before_ms` and the state machine no longer needs it."""

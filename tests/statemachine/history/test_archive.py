@@ -1,6 +1,8 @@
 """Archiving deletes only the runs that a listed file holds, and never lets a tick fire twice."""
 
+from collections.abc import Iterator
 from contextlib import closing
+from itertools import pairwise
 from typing import Any
 from unittest.mock import Mock
 
@@ -41,14 +43,26 @@ def wait(driver: Driver, now_ms: int = LATER_MS) -> None:
 def archive_all(driver: Driver, now_ms: int = LATER_MS) -> c.ArchiveRuns:
     """Return a command that archives every stored run, after listing its file."""
     change(driver, 0, added=FILE)
+    known = {}
     with driver.read_view() as view:
-        runs = sorted((run.job_id, run.run_id, checksum) for run, checksum, _ in view.stored_runs("", 2 * DAY_MS))
-    return c.ArchiveRuns(now_ms=now_ms, file=FILE, runs=tuple(run[1:] for run in runs))
+        found = sorted(view.stored_runs("", 2 * DAY_MS), key=lambda one: one.run.job_id)
+        spare = [view.spare_ticks(view.stored_job(run.job_id), run, known) for run, _, _ in found]
+        spare = tuple(filter(None, spare)) if view.cluster_version() >= 8 else ()
+    runs = tuple((run.run_id, checksum) for run, checksum, _ in found)
+    return c.ArchiveRuns(now_ms=now_ms, file=FILE, runs=runs, spare_ticks=spare)
 
 
 def stored(driver: Driver) -> list[str]:
     invariants.check(driver)
     return [key.decode() for key in driver.table("runs")]
+
+
+@pytest.fixture(params=[7, 8])
+def driver(request, tmp_path) -> Iterator[Driver]:
+    """At version 7, the apply finds the spare ticks itself."""
+    driver = Driver(tmp_path, request.param)
+    with closing(driver.environment):
+        yield driver
 
 
 @pytest.fixture
@@ -110,6 +124,33 @@ def test_update_does_not_fire_an_archived_tick_again(archived: Driver, max_runs:
     assert archived.apply(fire(skip, now_ms=LATER_MS)).reply.codes == ("not_due",)
     outcome = archived.apply(fire(tick(DUES[-1], LATER_MS, version=2), now_ms=LATER_MS))
     assert (outcome.reply.codes, claims(outcome), stored(archived)) == (("ok",), [], [])
+
+
+@pytest.mark.parametrize("driver", [8], indirect=True)
+def test_a_job_that_changed_after_the_scan_keeps_its_stubs_until_its_next_archived_run(owned: Driver) -> None:
+    owned.put(first_due_ms=DUES[0])
+    succeed(owned, DUES)
+    wait(owned)
+    command = archive_all(owned)
+    owned.put(version=2, now_ms=LATER_MS, first_due_ms=DUES[0])
+    owned.apply(command)
+    assert (stored(owned), len(owned.table("job_runs"))) == ([], 3)
+    for due_ms, next_ms in pairwise([*DUES, LATER_MS, LATER_MS + DAY_MS]):
+        outcome = owned.apply(fire(tick(due_ms, next_ms, version=2), now_ms=LATER_MS))
+    assert stored(owned) == [run_id for _, run_id in claims(outcome)] == [run_id_of("A", LATER_MS)]
+    owned.apply(finish(run_id_of("A", LATER_MS)))
+    wait(owned, 2 * LATER_MS)
+    owned.apply(archive_all(owned, 2 * LATER_MS))
+    assert (stored(owned), len(owned.table("job_runs"))) == ([], 1)
+
+
+def test_a_deleted_job_keeps_no_stub(owned: Driver) -> None:
+    owned.put(first_due_ms=DUES[0])
+    succeed(owned, DUES)
+    owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
+    wait(owned)
+    owned.apply(archive_all(owned))
+    assert (stored(owned), owned.table("job_runs")) == ([], {})
 
 
 def test_retention_deletes_a_stub_only_when_it_is_not_needed(archived: Driver) -> None:
@@ -255,7 +296,7 @@ def test_a_failure_quarantines_only_the_job_of_the_run(owned: Driver, monkeypatc
     owned.put(first_due_ms=DUES[0])
     succeed(owned, DUES)
     command = archive_all(owned)
-    monkeypatch.setattr(archive, "_delete_runs", Mock(side_effect=RuntimeError))
+    monkeypatch.setattr(archive, "unchanged_run", Mock(side_effect=RuntimeError))
     owned.apply(command)
     with owned.read_view() as view:
         assert [job.job_id for job in view.quarantined_jobs()] == ["A"]
