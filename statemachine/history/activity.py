@@ -6,10 +6,12 @@ A team has a row only for the intervals in which it had something to count.
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from functools import reduce
 from struct import Struct
 from typing import Annotated, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from statemachine.model.cluster_version import OMIT_DEFAULT
 from statemachine.model.limits import (
@@ -19,7 +21,7 @@ from statemachine.model.limits import (
     QUEUE_SAMPLE_MAX,
 )
 from statemachine.model.records import Record, RollupEntry, RunState, SkipReason
-from statemachine.protocol.codec import decoder_of, encode
+from statemachine.protocol.codec import decoder_of, encode_all
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import U64, split_waiting_key
@@ -82,21 +84,22 @@ _decode = decoder_of(Activity)
 
 def activity_of(entries: Sequence[RollupEntry]) -> Activity:
     """Count rollup entries."""
-    states = Counter([entry.state for entry in entries if entry.kind in ("ended", "retried")])
-    delays_ms = Counter([entry.late_ms for entry in entries if entry.kind != "waiting"])
+    states: dict[RunState, int] = {}
     delays: dict[int, int] = {}
-    for delay_ms, runs in delays_ms.items():
-        if delay_ms is not None:
+    for entry in entries:
+        if entry.kind in ("ended", "retried"):
+            states[entry.state] = states.get(entry.state, 0) + 1
+        if (delay_ms := entry.late_ms) is not None and entry.kind != "waiting":
             low_ms = max(delay_ms, 0) & -_bin_width(delay_ms)
-            delays[low_ms] = delays.get(low_ms, 0) + runs
+            delays[low_ms] = delays.get(low_ms, 0) + 1
     return Activity(
-        succeeded=states[RunState.SUCCEEDED],
-        dead=states[RunState.DEAD],
-        skipped=states[RunState.SKIPPED],
-        cancelled=states[RunState.CANCELLED],
-        retried=states[RunState.RETRYING],
+        succeeded=states.get(RunState.SUCCEEDED, 0),
+        dead=states.get(RunState.DEAD, 0),
+        skipped=states.get(RunState.SKIPPED, 0),
+        cancelled=states.get(RunState.CANCELLED, 0),
+        retried=states.get(RunState.RETRYING, 0),
         delays=delays,
-        missed=_missed_ticks(entries) if states[RunState.SKIPPED] else 0,
+        missed=_missed_ticks(entries) if RunState.SKIPPED in states else 0,
     )
 
 
@@ -107,21 +110,25 @@ def _missed_ticks(entries: Sequence[RollupEntry]) -> int:
 
 def combined(parts: Sequence[Activity]) -> Activity:
     """Return the activity of several teams or intervals together."""
-    delays: dict[int, int] = {}
-    for part in parts:
-        for low_ms, runs in part.delays.items():
-            delays[low_ms] = delays.get(low_ms, 0) + runs
+    return reduce(_with_added, parts, _NOTHING)
+
+
+def _with_added(known: Activity, new: Activity) -> Activity:
+    """Return the sum of both. The bins of `known` must be in order, so that they are sorted only if one is added."""
+    delays = known.delays.copy()
+    for low_ms, runs in new.delays.items():
+        delays[low_ms] = delays.get(low_ms, 0) + runs
     return Activity(
-        succeeded=sum([part.succeeded for part in parts]),
-        dead=sum([part.dead for part in parts]),
-        skipped=sum([part.skipped for part in parts]),
-        cancelled=sum([part.cancelled for part in parts]),
-        retried=sum([part.retried for part in parts]),
-        delays=dict(sorted(delays.items())),
-        queued=max([part.queued for part in parts], default=0),
-        teams=sum([part.teams for part in parts]),
-        has_long_queue=any(part.has_long_queue for part in parts),
-        missed=sum([part.missed for part in parts]),
+        succeeded=known.succeeded + new.succeeded,
+        dead=known.dead + new.dead,
+        skipped=known.skipped + new.skipped,
+        cancelled=known.cancelled + new.cancelled,
+        retried=known.retried + new.retried,
+        delays=delays if len(delays) == len(known.delays) else {low_ms: delays[low_ms] for low_ms in sorted(delays)},
+        queued=max(known.queued, new.queued),
+        teams=known.teams + new.teams,
+        has_long_queue=known.has_long_queue or new.has_long_queue,
+        missed=known.missed + new.missed,
     )
 
 
@@ -207,19 +214,18 @@ def read_series(
 def _add(ctx: ApplyContext, at_ms: int, total: Activity, teams: Mapping[str, Activity]) -> None:
     """Add to the intervals that contain `at_ms`. A team's row is either complete or absent."""
     transaction, tables = ctx.transaction, ctx.tables
+    names = sorted(teams.keys() - {NO_TEAM})
     for resolution in RESOLUTIONS:
-        start_ms = resolution.start_of(at_ms)
-        total_key = _key(resolution, start_ms, NO_TEAM)
+        total_key = _key(resolution, resolution.start_of(at_ms), NO_TEAM)
         stored_total = _read(transaction, tables, total_key) or _NOTHING
-        new_teams, rows = 0, []
-        for team in sorted(teams.keys() - {NO_TEAM}):
-            key = _key(resolution, start_ms, team)
-            stored = _read(transaction, tables, key)
-            if stored is not None or stored_total.teams + new_teams < ACTIVITY_TEAMS_MAX:
-                new_teams += stored is None
-                rows.append((key, encode(combined([stored or _NOTHING, teams[team]]))))
-        total_row = total_key, encode(combined([stored_total, total, Activity(teams=new_teams)]))
-        transaction.put_all([total_row, *rows], db=tables.activity)
+        keys = [total_key + team.encode() for team in names]
+        new_teams, rows = 0, {}
+        for team, key, value in zip(names, keys, transaction.get_all(keys, db=tables.activity), strict=True):
+            if value is not None or stored_total.teams + new_teams < ACTIVITY_TEAMS_MAX:
+                new_teams += value is None
+                rows[key] = _with_added(_NOTHING if value is None else _decode(value), teams[team])
+        rows = {total_key: _with_added(stored_total, replace(total, teams=new_teams))} | rows
+        transaction.put_all(zip(rows, encode_all(rows.values()), strict=True), db=tables.activity)
 
 
 def _prune(ctx: ApplyContext, resolution: Resolution) -> None:
