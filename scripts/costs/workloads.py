@@ -137,6 +137,7 @@ def measure(names: Collection[str]) -> dict[str, Cost]:
     return {name: costs[name] for name in names}
 
 
+@patch("statemachine.store.read_ahead.disk_reads", lambda: 0)  # The counts must not depend on the page cache.
 def _measure(name: str) -> Cost:
     gc.disable()  # A collection would call finalizers at an arbitrary time.
     # The paths are relative, because pathlib's calls depend on a path's length.

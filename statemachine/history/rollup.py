@@ -65,6 +65,7 @@ def roll_up(ctx: ApplyContext, limit: int) -> None:
     for entry in pop_entries(ctx.transaction, ctx.tables, limit):
         entries[job_id_of(entry.run_id)].append(entry)
     rows, job_ids = [], sorted(entries)
+    ctx.expect_jobs(job_ids, ctx.tables.job_stats)
     keys = [ctx.rows(job_id).shelved_id for job_id in job_ids]
     stored = ctx.transaction.get_all(keys, db=ctx.tables.job_stats)
     health = HealthRollup(ctx, job_ids)

@@ -47,6 +47,8 @@ def fire(ctx: ApplyContext, command: Fire) -> FireReply:
     """Apply each item and return one code per item."""
     if ctx.scheduling.pause is not None:
         return FireReply(codes=("cluster_paused",) * len(command.items))
+    job_ids = (item.job_id for item in command.items if 1 <= len(item.job_id) <= JOB_ID_LENGTH_MAX)
+    ctx.expect_jobs(job_ids, ctx.tables.job_runs)
     items = ctx.each(command.items, attrgetter("job_id"))
     return FireReply(codes=tuple([_fire_item(ctx, command, item) for item in items]))
 

@@ -45,17 +45,17 @@ from statemachine.protocol.codec import (
 )
 from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import RunsChanged, TasksReady, change_of
-from statemachine.store.checksums import Transaction
+from statemachine.store.checksums import Table, Transaction
 from statemachine.store.destinations import Destinations
 from statemachine.store.groups import Groups
 from statemachine.store.interruptions import note_clock_step
-from statemachine.store.job_rows import JobRows
+from statemachine.store.job_rows import JobRows, rows_of_jobs
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of
 from statemachine.store.ready_queue import Reachability, Targets, Topology, WaitingQueue
 from statemachine.store.rollup_queue import push_entries
 from statemachine.store.run_filters import PERIOD_DIGITS, drop_empty_periods, index_runs, unindex_state
 from statemachine.store.sessions import NodeState, Workers
-from statemachine.store.shelves import job_key, set_deleted
+from statemachine.store.shelves import set_deleted
 from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, TIMEKEEPING_KEY, Tables
 from statemachine.store.tasks import Tasks
 from statemachine.store.usage import Usage
@@ -301,14 +301,23 @@ class ApplyContext:
         """Return a job, or None if it is unknown or deleted."""
         if job_id in self._jobs:
             return self._jobs[job_id]
-        job: Job | None = self.transaction.load(
-            job_key(self.transaction, self.tables, job_id), self.tables.jobs, decode_job
-        )
+        job: Job | None = self.transaction.load(self.rows(job_id).shelved_id, self.tables.jobs, decode_job)
         self._jobs[job_id] = job
         return job
 
+    def expect_jobs(self, job_ids: Iterable[str], *tables: Table) -> None:
+        """Prepare to read a batch of jobs, and their rows in `tables`, without waiting for one page after another.
+
+        The jobs are still decoded one by one, so that a failure is attributed to the right one.
+        """
+        new_ids = [job_id for job_id in job_ids if job_id not in self._rows]
+        found = rows_of_jobs(self.transaction, self.tables, new_ids)
+        self._rows |= found
+        for table in (self.tables.jobs, *tables):
+            self.transaction.expect((rows.shelved_id for rows in found.values()), db=table)
+
     def put_job(self, job: Job) -> None:
-        self.transaction.put(job_key(self.transaction, self.tables, job.job_id), encode(job), db=self.tables.jobs)
+        self.transaction.put(self.rows(job.job_id).shelved_id, encode(job), db=self.tables.jobs)
         self.freed.add(job.job_id)
         if job.version > 1:
             self.redefined.add(job.job_id)
@@ -323,7 +332,7 @@ class ApplyContext:
         self._jobs[job.job_id] = job
 
     def drop_job(self, job_id: str) -> None:
-        self.transaction.delete(job_key(self.transaction, self.tables, job_id), db=self.tables.jobs)
+        self.transaction.delete(self.rows(job_id).shelved_id, db=self.tables.jobs)
         set_deleted(self.transaction, self.tables, job_id, is_deleted=True)
         if self.groups.has_any:
             self.groups.note_job_change(job_id)

@@ -174,6 +174,11 @@ class Transaction:
             raise db.corrupt("wrong checksum", key)
         return stored[:-CHECKSUM_BYTES]
 
+    def expect(self, keys: Iterable[bytes], *, db: Table) -> None:
+        """Let the disk fetch the pages of rows that are about to be read or written, if they may not be cached."""
+        if db.read_ahead is not None and not isinstance(self.raw, Overlay):
+            db.read_ahead.request_rows(self.raw, keys)
+
     def get_all(self, keys: Iterable[bytes], *, db: Table) -> list[bytes | None]:
         """Read rows like `get`. For keys in order this is faster, and a run of missing keys is verified only once."""
         get, values = self.raw.cursor(db.handle).get, list[bytes | None]()

@@ -4,14 +4,14 @@ The rows of ticks are kept apart from those of other runs, so one seek finds the
 runs of all kinds: it is the due time, followed by the kind and the nonce unless the run is a tick.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from heapq import merge
 from struct import Struct
 
 from statemachine.model.records import RunKind
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import SEPARATOR, U64, RunKey
-from statemachine.store.shelves import forget_shelf, move_rows, read_shelf
+from statemachine.store.shelves import forget_shelf, key_on, move_rows, read_shelf, read_shelves
 from statemachine.store.tables import Tables
 
 Row = tuple[int, str, bytes]
@@ -24,6 +24,7 @@ _OTHERS = SEPARATOR + b"x"
 _NODE_RUN = b"n"
 _TICK_VALUE = Struct(">QQ")
 _NEVER = 2**64 - 1
+_UNREAD = sentinel("_UNREAD")
 
 
 def pack_row(version: int, next_ms: int | None) -> bytes:
@@ -46,12 +47,14 @@ class JobRows:
 
     __slots__ = ("_job_id", "_tables", "_transaction", "shelf", "shelved_id")
 
-    def __init__(self, transaction: Transaction, tables: Tables, job_id: str) -> None:
+    def __init__(
+        self, transaction: Transaction, tables: Tables, job_id: str, shelf: bytes | _UNREAD | None = _UNREAD
+    ) -> None:
         self._transaction = transaction
         self._tables = tables
         self._job_id = job_id
-        self.shelf = read_shelf(transaction, tables, job_id)
-        self.shelved_id = (self.shelf or b"") + job_id.encode()
+        self.shelf = read_shelf(transaction, tables, job_id) if shelf is _UNREAD else shelf
+        self.shelved_id = key_on(self.shelf, job_id)
 
     def move_to(self, shelf: bytes) -> None:
         """Put the job on another shelf (shelves.py), unless it has many rows."""
@@ -149,3 +152,9 @@ class JobRows:
         if kind_and_nonce := suffix[U64.size :]:
             run_id = f"{run_id}-{kind_and_nonce.decode()}"
         return due_ms, run_id, value
+
+
+def rows_of_jobs(transaction: Transaction, tables: Tables, job_ids: Sequence[str]) -> dict[str, JobRows]:
+    """Return the rows of each job, at a lower cost than one by one."""
+    shelves = zip(job_ids, read_shelves(transaction, tables, job_ids), strict=True)
+    return {job_id: JobRows(transaction, tables, job_id, shelf) for job_id, shelf in shelves}

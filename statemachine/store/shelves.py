@@ -7,7 +7,7 @@ that run daily at 09:30 UTC are on one shelf. Only the small table `shelves` is 
 A shelf decides only where rows lie. Any shelf is correct, and so is none.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from heapq import merge
 from itertools import groupby, islice, takewhile
 from typing import Any, NamedTuple
@@ -52,18 +52,32 @@ def read_shelf(transaction: Transaction, tables: Tables, job_id: str) -> bytes |
     return transaction.get(_MARK + key, db=tables.shelves) if shelf is None else shelf
 
 
+def read_shelves(transaction: Transaction, tables: Tables, job_ids: Sequence[str]) -> list[bytes | None]:
+    """Return `read_shelf` of each job, and wait for the disk only once."""
+    keys = [job_id.encode() for job_id in job_ids]
+    transaction.expect(keys, db=tables.shelves)
+    live = dict(zip(keys, transaction.get_all(keys, db=tables.shelves), strict=True))
+    others = [key for key, shelf in live.items() if shelf is None]
+    live.update(zip(others, transaction.get_all([_MARK + key for key in others], db=tables.shelves), strict=True))
+    return list(map(live.__getitem__, keys))
+
+
+def key_on(shelf: bytes | None, job_id: str) -> bytes:
+    """Return a job's key in `jobs` and `job_stats`, which is also the start of its keys in `job_runs`."""
+    key = job_id.encode()
+    if key.startswith(_MARK):  # A user's text must not pass for a shelf and an ID.
+        return _MARK
+    return shelf + key if shelf else key
+
+
 def shelved_id(transaction: Transaction, tables: Tables, job_id: str) -> bytes:
-    """Return the job's key in `job_stats`, which is also the start of its keys in `job_runs`."""
-    return (read_shelf(transaction, tables, job_id) or _NO_SHELF) + job_id.encode()
+    """Return `key_on` for the shelf of a live or deleted job."""
+    return key_on(read_shelf(transaction, tables, job_id), job_id)
 
 
 def job_key(transaction: Transaction, tables: Tables, job_id: str) -> bytes:
     """Return a live job's key in `jobs`. This is faster than `shelved_id` for a job without a shelf."""
-    key = job_id.encode()
-    if key.startswith(_MARK):  # A user's text must not pass for a shelf and an ID.
-        return _MARK
-    shelf: bytes = transaction.get(key, _NO_SHELF, db=tables.shelves)
-    return shelf + key
+    return key_on(transaction.get(job_id.encode(), db=tables.shelves), job_id)
 
 
 def encoded_job(transaction: Transaction, tables: Tables, job_id: str) -> Any:

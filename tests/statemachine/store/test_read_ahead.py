@@ -1,17 +1,22 @@
-"""The hints for a scan name the pages that it reads next, and no damage makes them fail."""
+"""The hints for a scan or a batch name the pages that it reads next, and no damage makes them fail."""
 
 import os
 import random
 from contextlib import closing
+from itertools import count
 
 import pytest
 
 from raftlog.storage.disk import LmdbDisk
+from statemachine.model.records import AttemptOutcome
 from statemachine.reader import StateReader
 from statemachine.store import read_ahead
+from statemachine.store.keys import run_id_of
 from statemachine.store.read_ahead import ReadAhead
 from statemachine.store.tables import create_state, slot_prefix
 from tests.support.marks import long_cases
+from tests.support.statemachine.driver import NOW_MS, fire, tick
+from tests.support.statemachine.runs import finish
 
 NAME = f"{slot_prefix(1)}jobs".encode()
 KEYS = [b"key-%040d" % number for number in range(20_000)]
@@ -41,6 +46,12 @@ def hints(monkeypatch):
 
     monkeypatch.setattr(os, "posix_fadvise", record)
     return requested
+
+
+@pytest.fixture
+def cold(monkeypatch):
+    """A process that keeps reading from the disk."""
+    monkeypatch.setattr(read_ahead, "disk_reads", count().__next__)
 
 
 def read_ahead_of(disk, path):
@@ -89,6 +100,57 @@ def test_a_scan_requests_most_pages_once(disk, tmp_path, hints):
     assert leaf_bytes <= sum(length for _, length in hints) < 1.1 * leaf_bytes
 
 
+@pytest.mark.parametrize(
+    "keys", [KEYS[::-997], KEYS[5000:5200], [KEYS[0], KEYS[-1]]], ids=["apart", "adjacent", "ends"]
+)
+def test_a_batch_requests_the_pages_of_its_rows_and_no_other_leaf(disk, tmp_path, hints, cold, keys):
+    hinter, data = read_ahead_of(disk, tmp_path), (tmp_path / "data.mdb").read_bytes()
+    with disk.environment.begin() as raw, (tmp_path / "data.mdb").open("rb") as file:
+        hinter.request_rows(raw, keys)
+        leaves = list(hinter.leaves(file, raw, b""))
+    requested = {page for offset, length in hints for page in range(offset // 4096, (offset + length) // 4096)}
+    needed = {max(leaf for leaf in leaves if leaf.first_key <= key).page for key in keys}
+    assert requested & {leaf.page for leaf in leaves} == needed
+    assert all(any(key in data[page * 4096 : (page + 1) * 4096] for page in needed) for key in keys)
+
+
+def test_a_batch_requests_nothing_while_the_cache_serves_every_read(disk, tmp_path, hints, monkeypatch):
+    monkeypatch.setattr(read_ahead, "disk_reads", iter([7, 8, 8]).__next__)
+    hinter = read_ahead_of(disk, tmp_path)
+    with disk.environment.begin() as raw:
+        hinter.request_rows(raw, KEYS[:1])
+        assert hints
+        hints.clear()
+        hinter.request_rows(raw, KEYS[-1:])
+    assert hints == []
+
+
+def test_a_dry_run_requests_nothing(disk, hints, cold):
+    with StateReader(disk.environment).read_view() as view:
+        overlay = view.overlay()
+        overlay.expect(KEYS, db=overlay.tables.jobs)
+    assert hints == []
+
+
+def test_fire_and_the_rollup_request_the_rows_of_all_their_jobs(owned, monkeypatch):
+    requested = {}
+
+    def record(hinter, _, keys):
+        if job_ids := b"".join(key[-1:] for key in keys):
+            requested[hinter._name.rpartition(b"/")[2].decode()] = job_ids
+
+    monkeypatch.setattr(ReadAhead, "request_rows", record)
+    due_ms = NOW_MS + 1000
+    owned.put("A")
+    owned.put("B")
+    owned.apply(fire(*(tick(due_ms, due_ms + 60_000, job_id=job_id) for job_id in "AB")))
+    assert requested == dict.fromkeys(("shelves", "jobs", "job_runs"), b"AB")
+    requested.clear()
+    owned.apply(*(finish(run_id_of(job_id, due_ms), AttemptOutcome.SUCCEEDED) for job_id in "AB"))
+    owned.renew(renewal=1)
+    assert requested == dict.fromkeys(("shelves", "jobs", "job_stats"), b"AB")
+
+
 def test_consecutive_pages_share_a_request_that_the_kernel_does_not_cut():
     assert read_ahead._ranges([3, 4, 6, *range(10, 50)]) == [range(3, 5), range(6, 7), range(10, 42), range(42, 50)]
 
@@ -101,7 +163,7 @@ def test_an_empty_or_unknown_table_needs_no_hint(disk, tmp_path, hints):
 
 
 @pytest.mark.slow
-def test_a_damaged_or_missing_file_raises_nothing(disk, tmp_path, hints):
+def test_a_damaged_or_missing_file_raises_nothing(disk, tmp_path, hints, cold):
     for seed in range(6):
         rng, other = random.Random(seed), tmp_path / "other"
         if seed:
@@ -112,4 +174,5 @@ def test_a_damaged_or_missing_file_raises_nothing(disk, tmp_path, hints):
         hints.clear()
         with disk.environment.begin() as raw:
             ReadAhead(other, 4096, NAME).request(raw, rng.choice(KEYS), 40_960)
-        assert len(hints) <= read_ahead.WINDOW_PAGES + 21
+            assert len(hints) <= read_ahead.WINDOW_PAGES + 21
+            ReadAhead(other, 4096, NAME).request_rows(raw, KEYS[::100])
