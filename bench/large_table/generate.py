@@ -19,6 +19,7 @@ from bench.harness.errors import BenchFailed
 from bench.harness.jobs import BATCH_JOBS
 from node.base.clock import Clock
 from node.base.ulid import UlidSource
+from node.policy.timeline import second_due_ms
 from node.policy.validation import admit
 from raftlog.base.interface import Proposal
 from raftlog.process import database_path
@@ -119,7 +120,7 @@ def add_jobs(data_dir: Path, jobs: Iterable[Job], add_history: AddHistory | None
         with machine.begin(write=True) as state:
             if not read_version(state, state.tables):
                 write_version(state, state.tables, VERSION_MAX, index=0)
-        creates = (PutJob(now_ms=job.created_ms, job=job) for job in jobs)
+        creates = (PutJob(now_ms=job.created_ms, job=job, second_due_ms=second_due_ms(job)) for job in jobs)
         index = machine.applied_index(disk.transaction) + 1
         machine.apply(
             disk.transaction, index=index, proposal=None

@@ -204,3 +204,10 @@ def has_jitter(job: Job) -> bool:
 def due_ms_of(job: Job, tick_ms: int) -> int:
     """Return when one tick of a job is due, unless an excluded day shortens its jitter."""
     return timeline_of(job).due_ms(tick_ms) if has_jitter(job) else tick_ms
+
+
+def second_due_ms(job: Job) -> int | None:
+    """Return the tick after `first_due_ms`, or None if there is none."""
+    if job.first_due_ms is None or job.run_at_ms is not None:
+        return None
+    return timeline_of(job).ticks.next(job.first_due_ms)

@@ -123,14 +123,16 @@ def _is_backlogged(ctx: ApplyContext, job: Job) -> bool:
 
 
 def _shelve(ctx: ApplyContext, job: Job, item: FireItem) -> None:
-    """Choose the job's shelf at the first tick of each version. With every tick, an irregular job would keep moving."""
+    """Check the job's shelf at the first tick of each version. With every tick, an irregular job would keep moving.
+
+    The job is normally there already, unless it was resumed, rescheduled or saved before cluster version 8.
+    """
     rows = ctx.rows(job.job_id)
     is_settled = rows.shelf is not None and item.expected_ms != job.first_due_ms
     if is_settled or item.next_ms is None:
         return
     last_ms = max([run.due_ms for run in item.runs] + [ticks.until_ms for ticks in item.skips])
-    if (shelf := shelf_of(last_ms, item.next_ms)) != rows.shelf:
-        rows.move_to(shelf)
+    rows.move_to(shelf_of(last_ms, item.next_ms))
 
 
 def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> bool:

@@ -20,7 +20,6 @@ from statemachine.model.records import (
     IdempotencyEntry,
     Job,
 )
-from statemachine.protocol.codec import encode_all
 from statemachine.protocol.commands import CreateJobs, CreateJobsReply, JobReply, PutJob
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.max_runs import start_budget
@@ -31,6 +30,7 @@ from statemachine.store.schedule_cursor import (
     notify_bucket_owner,
     set_first_ticks,
 )
+from statemachine.store.shelves import first_shelf
 from statemachine.successes import start_mark
 
 SCANNED_AHEAD_MAX_MS = FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS
@@ -107,6 +107,7 @@ class _NewJobs:
         """The keys of `team_names` that are in use."""
         self._keys: dict[tuple[str, str], IdempotencyEntry] = {}
         self._added: list[Job] = []
+        self._shelves: list[bytes | None] = []
 
     def create(self, creates: Sequence[PutJob]) -> list[JobReply]:
         """Return the reply to each create, as if they were applied one by one."""
@@ -147,6 +148,7 @@ class _NewJobs:
         job = msgspec.structs.replace(job, updated_by=ctx.caller)
         ctx.add_job(job)
         self._added.append(job)
+        self._shelves.append(first_shelf(command))
         self._suspect_ids.add(job_id)
         self._taken_names.add(name)
         if command.runs_used and job.max_runs is not None:
@@ -165,7 +167,7 @@ class _NewJobs:
     def _store(self) -> None:
         """Store, count, index and schedule the added jobs."""
         ctx, jobs = self._ctx, self._added
-        ctx.transaction.insert_all([job.job_id.encode() for job in jobs], encode_all(jobs), db=ctx.tables.jobs)
+        ctx.insert_jobs(jobs, self._shelves)
         ctx.count("jobs", len(jobs))
         index_jobs(ctx, jobs)
         set_first_ticks(ctx, jobs)

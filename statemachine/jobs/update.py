@@ -32,6 +32,7 @@ from statemachine.store.schedule_cursor import (
     notify_bucket_owner,
     set_next_due,
 )
+from statemachine.store.shelves import first_shelf
 from statemachine.store.tables import Tables
 from statemachine.store.walks import start_walk
 from statemachine.successes import forget_successes
@@ -101,6 +102,8 @@ def update_job(ctx: ApplyContext, command: PutJob) -> JobReply:
     job = _next_version(ctx, command.job, before)
     _forget_unused_state(ctx, job, before)
     _store(ctx, job, before)
+    if shelf := first_shelf(command):
+        ctx.rows(job.job_id).move_to(shelf)
     next_ms = _start_firing(ctx, job)
     _adapt_runs(ctx, job, before)
     store_idempotency_key(ctx, job, command)

@@ -317,7 +317,7 @@ DISMISS_GROUPS_MAX = 100
 ARCHIVE_AFTER_MS = 2 * CLOCK_SKEW_MAX_MS
 """Minimum age of an archived run. By then, a repeat of the RunNow that created it is rejected as `clock_off`."""
 SHELVED_ROWS_MAX = 16
-"""Rows that Fire moves to another shelf with their job. A job with more nearly fills a page by itself."""
+"""Rows that move to another shelf with their job. A job with more nearly fills a page by itself."""
 ARCHIVED_RUNS_MAX = 512
 """Runs deleted per ArchiveRuns: about 10 ms."""
 STUBS_DELETED_MAX = 8

@@ -284,6 +284,8 @@ class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
     """The time up to which a new incremental job has done its work elsewhere. An update ignores it."""
     is_put: Annotated[bool, OMIT_DEFAULT] = False
     """True for the create of a PUT, whose node replaces the job instead if the name is taken."""
+    second_due_ms: Annotated[TimeMs | None, since(8)] = None
+    """The tick after `job.first_due_ms`. It only chooses the job's shelf (store/shelves.py)."""
 
 
 class CreateJobs(Command, frozen=True, kw_only=True, tag="create_jobs"):

@@ -5,7 +5,7 @@ outlive the apply, so an aborted transaction leaves no state in memory.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
@@ -40,6 +40,7 @@ from statemachine.protocol.codec import (
     decode_team,
     decoder_of,
     encode,
+    encode_all,
     encode_event,
     encode_run,
 )
@@ -55,7 +56,7 @@ from statemachine.store.ready_queue import Reachability, Targets, Topology, Wait
 from statemachine.store.rollup_queue import push_entries
 from statemachine.store.run_filters import PERIOD_DIGITS, drop_empty_periods, index_runs, unindex_state
 from statemachine.store.sessions import NodeState, Workers
-from statemachine.store.shelves import set_deleted
+from statemachine.store.shelves import key_on, set_deleted
 from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, SCHEDULING_KEY, TIMEKEEPING_KEY, Tables
 from statemachine.store.tasks import Tasks
 from statemachine.store.usage import Usage
@@ -330,6 +331,16 @@ class ApplyContext:
     def add_job(self, job: Job) -> None:
         """Make a new job visible to `job`. The caller must store it before its command ends."""
         self._jobs[job.job_id] = job
+
+    def insert_jobs(self, jobs: Sequence[Job], shelves: Sequence[bytes | None]) -> None:
+        """Store the jobs of `add_job`, each on its shelf if it has one."""
+        job_ids = [job.job_id for job in jobs]
+        keys = list(map(key_on, shelves, job_ids, strict=True))
+        self.transaction.insert_all(keys, encode_all(jobs), db=self.tables.jobs)
+        shelved = [(job_id.encode(), shelf) for job_id, shelf in zip(job_ids, shelves, strict=True) if shelf]
+        self.transaction.put_all(shelved, db=self.tables.shelves)
+        for job_id in self._rows.keys() & job_ids:
+            del self._rows[job_id]  # It was looked up before it had a shelf.
 
     def drop_job(self, job_id: str) -> None:
         self.transaction.delete(self.rows(job_id).shelved_id, db=self.tables.jobs)

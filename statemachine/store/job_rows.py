@@ -43,7 +43,7 @@ def row_suffix(key: RunKey) -> bytes:
 
 
 class JobRows:
-    """The rows of a live or deleted job. An apply must get this object from `ctx.rows`, because Fire can move them."""
+    """The rows of a live or deleted job. An apply must get this object from `ctx.rows`, because it can move them."""
 
     __slots__ = ("_job_id", "_tables", "_transaction", "shelf", "shelved_id")
 
@@ -57,7 +57,9 @@ class JobRows:
         self.shelved_id = key_on(self.shelf, job_id)
 
     def move_to(self, shelf: bytes) -> None:
-        """Put the job on another shelf (shelves.py), unless it has many rows."""
+        """Put the job on a shelf (shelves.py), unless it has many rows."""
+        if shelf == self.shelf:
+            return
         self.shelf = move_rows(self._transaction, self._tables, self._job_id, self.shelf, shelf)
         self.shelved_id = self.shelf + self._job_id.encode()
 

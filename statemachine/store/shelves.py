@@ -13,6 +13,7 @@ from itertools import groupby, islice, takewhile
 from typing import Any, NamedTuple
 
 from statemachine.model.limits import DAY_S, SHELVED_ROWS_MAX
+from statemachine.protocol.commands import PutJob
 from statemachine.store.checksums import Table, Transaction
 from statemachine.store.keys import SEPARATOR
 from statemachine.store.tables import Tables
@@ -43,6 +44,12 @@ def shelf_of(tick_ms: int, next_ms: int) -> bytes:
             phase = next_ms // 1000 % period.length_s // period.step_s
             return b"%s%s%04x" % (_MARK, period.letter, phase)
     return _FREQUENT
+
+
+def first_shelf(command: PutJob) -> bytes | None:
+    """Return the shelf for a job that is saved, or None if it has no two ticks or its proposer has not named them."""
+    first_ms, second_ms = command.job.first_due_ms, command.second_due_ms
+    return None if first_ms is None or second_ms is None else shelf_of(first_ms, second_ms)
 
 
 def read_shelf(transaction: Transaction, tables: Tables, job_id: str) -> bytes | None:

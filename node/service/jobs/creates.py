@@ -21,6 +21,7 @@ from node.interface.placeholders import with_stored_credentials
 from node.interface.timeouts import SHORT_TIMEOUT_S
 from node.policy.default_grace import with_short_default_grace
 from node.policy.move_edits import with_first_moves
+from node.policy.timeline import second_due_ms
 from node.policy.validation import (
     admit,
     local_times_of,
@@ -82,7 +83,7 @@ class JobCreates(JobWriter):
         command: PutJob | Invalid
         try:
             job = self._admit(request, job_id, now_ms)
-            command = create_command(request, job, key, digest)
+            command = self._with_second_tick(create_command(request, job, key, digest))
         except Invalid as error:
             command = error.with_traceback(None)  # The frames would keep the request in memory.
         return NewJob(team=request.team, command=command, idempotency_key=key, digest=digest)
@@ -122,6 +123,10 @@ class JobCreates(JobWriter):
         if self._cluster_version == 7:
             job = with_short_default_grace(job)
         return with_no_retry_default(job, replaced)
+
+    def _with_second_tick(self, command: PutJob) -> PutJob:
+        """Return the command for an admitted job with the tick from which the state machine chooses its shelf."""
+        return replace(command, second_due_ms=second_due_ms(command.job)) if self._cluster_version >= 8 else command
 
     async def create_many(self, jobs: Sequence[NewJob]) -> Sequence[JobCreated | HoraeError]:
         """Create up to CREATED_JOBS_MAX jobs in one write. Return what `create` would return or raise for each."""

@@ -132,7 +132,7 @@ class JobPuts(JobCreates, EffectWaiter):
         if is_by_name and self._has_run_before(view, job, stored):
             return replace(unchanged(view, stored), is_abandoned=is_waiting(view, stored))
         job = with_timeline(view, replace(job, restored_version=put.restored_version), stored)
-        return PutJob(
+        command = PutJob(
             now_ms=now_ms,
             job=job,
             expected_version=stored.version,
@@ -140,6 +140,7 @@ class JobPuts(JobCreates, EffectWaiter):
             body_digest=digest,
             unless_started=_is_task_move(put, stored),
         )
+        return self._with_second_tick(command)
 
     def _is_unchanged(self, job: Job, stored: Job) -> bool:
         return is_same_definition(job, stored)
@@ -163,7 +164,8 @@ class JobPuts(JobCreates, EffectWaiter):
             raise error
         if job.move_ticks:
             job = with_first_moves(view, job)
-        return completed(job) or replace(create_command(request, job, put.idempotency_key, digest), is_put=True)
+        command = self._with_second_tick(create_command(request, job, put.idempotency_key, digest))
+        return completed(job) or replace(command, is_put=True)
 
     def _admit_put(self, put: JobPut, job_id: str, now_ms: int, stored: Job | None = None) -> Job:
         request, requested_ms = with_current_time(put.request, now_ms, stored)

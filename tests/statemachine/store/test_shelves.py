@@ -1,6 +1,7 @@
 """Jobs that are due together keep their rows together, and a move changes nothing else."""
 
 import pytest
+from msgspec.structs import replace
 
 from chaos.fuzz import invariants
 from statemachine.model.limits import SHELVED_ROWS_MAX
@@ -69,6 +70,37 @@ def test_only_an_edit_moves_a_job_again(owned: Driver) -> None:
     owned.put("A", version=2, first_due_ms=FIRST_MS + 2000, expressions=("@daily",))
     fire_tick(owned, FIRST_MS + 2000, DAY_MS, version=2)
     assert shelf(owned) == shelf_of(FIRST_MS + 2000, FIRST_MS + 2000 + DAY_MS) != first
+    invariants.check(owned)
+
+
+def saved(job_id: str, gap_ms: int, **fields) -> c.PutJob:
+    return replace(put_job(job_id, **{"first_due_ms": FIRST_MS} | fields), second_due_ms=FIRST_MS + gap_ms)
+
+
+def test_a_new_job_is_on_its_shelf_before_its_first_tick(owned: Driver) -> None:
+    creates = (saved("A", DAY_MS), put_job("B"), saved("C", DAY_MS, first_due_ms=None), saved("D", HOUR_MS))
+    owned.apply(c.CreateJobs(now_ms=NOW_MS, creates=creates))
+    daily, hourly = shelf_of(FIRST_MS, FIRST_MS + DAY_MS), shelf_of(FIRST_MS, FIRST_MS + HOUR_MS)
+    stored = owned.table("jobs")
+    assert list(stored) == [b"B", b"C", daily + b"A", hourly + b"D"]
+    fire_tick(owned, FIRST_MS, DAY_MS)
+    assert owned.table("jobs") == stored
+    invariants.check(owned)
+
+
+def test_commands_around_a_create_in_its_entry_find_its_shelf(owned: Driver) -> None:
+    outcome = owned.apply(run_now("A", "early"), saved("A", DAY_MS), run_now("A", "x"))
+    assert [reply.code for reply in outcome.replies] == ["unknown_job", "ok", "ok"]
+    assert [key[:6] for key in owned.table("job_runs")] == [shelf(owned)]
+    invariants.check(owned)
+
+
+@pytest.mark.parametrize("create", [saved("A", HOUR_MS), put_job("A")], ids=["shelved", "from an older release"])
+def test_an_edit_takes_a_job_and_its_runs_to_its_new_shelf(owned: Driver, create: c.PutJob) -> None:
+    owned.apply(create, run_now("A", "x"))
+    assert owned.apply(saved("A", DAY_MS, version=2, expressions=("@daily",))).reply.code == "ok"
+    daily = shelf_of(FIRST_MS, FIRST_MS + DAY_MS)
+    assert {key[:6] for table in ("jobs", "job_runs") for key in owned.table(table)} == {daily}
     invariants.check(owned)
 
 
