@@ -58,7 +58,10 @@ class Capacity:
 
     def admit(self, team: Claimant, *, ahead: bool) -> bool:
         """Return whether any session accepts one more claim of this team."""
-        return any(self._admits(node_state, team, ahead) for node_state in self._nodes.values())
+        for node_state in self._nodes.values():  # noqa: SIM110  (a generator would double the cost)
+            if self._admits(node_state, team, ahead):
+                return True
+        return False
 
     def held_by(self, team: Claimant, *, ahead: bool) -> int:
         """Count the team's claims on these sessions. If a session limits this target kind, count only that kind."""

@@ -220,8 +220,9 @@ class _Dispatcher:
         heapify(ranks)
         while ranks:
             team = self._teams[heappop(ranks)[-1]]
+            ranked_head = team.heads[0]  # Only its own runs change a team's rank.
             while self._runs_left > 0 and self._has_next(team):
-                if ranks and (rank := self._rank(team)) > ranks[0]:
+                if ranks and team.heads[0] is not ranked_head and (rank := self._rank(team)) > ranks[0]:
                     heappush(ranks, rank)
                     break
                 self._serve_lane(team, alone=not ranks)
@@ -269,7 +270,7 @@ class _Dispatcher:
             if not key.startswith(prefix):
                 return
             if not (is_burst and has_left and self._runs_left > 0) or team.heads:
-                heappush(team.heads, self._head(key, prefix, need, self._capacity_for(key)))
+                heappush(team.heads, self._head(key, prefix, need, capacity or self._capacity_for(key)))
                 return
 
     def _serve_run(self, team: _Team, key: bytes, run_id: str, capacity: Capacity | None, *, may_move: bool) -> bool:

@@ -503,8 +503,7 @@ class ApplyContext:
     def team_record(self, team: str) -> Team | None:
         """Return the team's settings, or None if it uses the defaults."""
         if team not in self._teams:
-            value = self.transaction.get(team.encode(), db=self.tables.teams)
-            self._teams[team] = None if value is None else decode_team(value)
+            self._teams[team] = self.transaction.load(team.encode(), self.tables.teams, decode_team)
         return self._teams[team]
 
     def notify_of(self, job: Job) -> Notify | None:

@@ -6,7 +6,7 @@ verify every row that they touch, and update the sums. LMDB does not accept a `T
 mistake.
 
 A damaged key makes LMDB's binary search miss intact rows. That search always ends next to the key that misled it, so a
-lookup that finds no exact match verifies both neighbours.
+lookup that finds no exact match verifies both neighbours. That holds for every key in the *gap* between them.
 """
 
 from collections import defaultdict
@@ -35,6 +35,8 @@ CACHE_TURNOVER = 8
 """A full cache is emptied once this many times its size has been decoded. Evicting at once would leave no hit for a
 schedule that cycles through slightly more jobs than fit.
 """
+GAPS_KEPT = 4
+"""The verified gaps of one table that a transaction remembers. A batch looks for missing keys in a few places."""
 
 _pack = Struct("<I").pack
 _unpack_from = Struct("<I").unpack_from
@@ -147,7 +149,7 @@ class Transaction:
     After writing, call `save`. `local` is the node-local table that holds the set's ledger.
     """
 
-    __slots__ = ("_changes", "_ledger", "_local", "_scrub_change", "raw", "tables")
+    __slots__ = ("_changes", "_gaps", "_ledger", "_local", "_scrub_change", "raw", "tables")
 
     def __init__(self, raw: Any, tables: Any, local: Table, ledger: Ledger | None = None) -> None:
         self.raw = raw
@@ -156,6 +158,7 @@ class Transaction:
         self._ledger = ledger
         self._changes: defaultdict[str, int] = defaultdict(int)
         self._scrub_change = 0
+        self._gaps: dict[Table, list[tuple[bytes, bytes]]] = {}
 
     @property
     def ledger(self) -> Ledger:
@@ -180,16 +183,11 @@ class Transaction:
             db.read_ahead.request_rows(self.raw, keys)
 
     def get_all(self, keys: Iterable[bytes], *, db: Table) -> list[bytes | None]:
-        """Read rows like `get`. For keys in order this is faster, and a run of missing keys is verified only once."""
+        """Read rows like `get`. For keys in order this is faster, because the cursor stays on its page."""
         get, values = self.raw.cursor(db.handle).get, list[bytes | None]()
-        gap_start = gap_end = b""
         for key in keys:
             if (stored := get(key)) is None:
-                if not gap_start < key < gap_end:
-                    cursor = self.raw.cursor(db.handle)
-                    found = cursor.set_range(key)
-                    gap_start, gap_end = key, cursor.key() if found else _LAST_KEY
-                    _verify_neighbours(db, cursor, key, found)
+                self._verify_absent(db, key)
                 values.append(None)
             elif crc32(stored, crc32(key, db.seed ^ len(key))) != _VALID:
                 raise db.corrupt("wrong checksum", key)
@@ -399,7 +397,15 @@ class Transaction:
         self._record_all(db, keys, [-checksum for (checksum,) in map(_unpack_from, stored, repeat(-CHECKSUM_BYTES))])
 
     def _verify_absent(self, db: Table, key: bytes) -> None:
-        _verify_neighbours(db, cursor := self.raw.cursor(db.handle), key, cursor.set_range(key))
+        gaps = self._gaps.get(db, ())
+        for before, after in gaps:
+            if before < key < after:
+                return
+        cursor = self.raw.cursor(db.handle)
+        found = cursor.set_range(key)
+        after = cursor.key() if found else _LAST_KEY
+        before, _ = _verify_neighbours(db, cursor, key, found)
+        self._gaps[db] = [(before, after), *gaps[: GAPS_KEPT - 1]]
 
 
 def _seeds(db: Table, keys: Sequence[bytes]) -> list[int]:

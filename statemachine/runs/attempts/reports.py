@@ -160,9 +160,7 @@ def clamp_time(ctx: ApplyContext, run: Run, reported_ms: int) -> int:
     claimed_ms = ctx.now_ms if run.claimed_ms is None else run.claimed_ms
     if reported_ms < claimed_ms - CLOCK_SKEW_MAX_MS:
         return claimed_ms
-    is_future = (
-        ctx.is_clock_skewed(reported_ms) and reported_ms > ctx.now_ms + CLOCK_SKEW_MAX_MS
-    )  # the first is cheaper
+    is_future = reported_ms > ctx.now_ms + CLOCK_SKEW_MAX_MS and ctx.is_clock_skewed(reported_ms)
     return ctx.now_ms if is_future else reported_ms
 
 

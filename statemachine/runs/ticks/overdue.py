@@ -3,7 +3,7 @@
 The obstacle does not matter: it may be a node, a worker, a slot, a quota, a group or a destination.
 """
 
-from itertools import dropwhile, islice, takewhile
+from itertools import islice
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -126,10 +126,14 @@ def clear_overdue_ticks(ctx: ApplyContext, job: Job, node: str | None = None) ->
     This reads back from the end of the grace, up to the first tick that does not wait.
     """
     until_ms = ctx.now_ms - round(job.misfire_grace_s * 1000)
-    runs = islice(runs_between(ctx, job.job_id, node, 0, until_ms), OVERDUE_TICKS_MAX)
-    released = dropwhile(lambda run: run is not None and _is_too_new(run, until_ms), runs)
-    waiting = list(takewhile(lambda run: run is not None and _is_waiting_tick(run), released))
-    for run in filter(None, reversed(waiting)):
+    waiting: list[Run] = []
+    for run in islice(runs_between(ctx, job.job_id, node, 0, until_ms), OVERDUE_TICKS_MAX):
+        if run is not None and not waiting and _is_too_new(run, until_ms):
+            continue
+        if run is None or not _is_waiting_tick(run):
+            break
+        waiting.append(run)
+    for run in reversed(waiting):
         ctx.items += 1
         give_way(ctx, job, ctx.listed_run(run.run_id))  # It may have inherited a place since it was read.
 
