@@ -75,7 +75,7 @@ def _fire_item(ctx: ApplyContext, command: Fire, item: FireItem) -> str:
         return "not_due"
     assert job is not None, "only live jobs are in the due index"
     _shelve(ctx, job, item)
-    if not _advance(ctx, job, item):
+    if not advance(ctx, job, item):
         return "not_due"  # Its proposer must look again, because a refund of `max_runs` may bring the tick back.
     is_first_tick = job.version == 1 and item.expected_ms == job.first_due_ms
     if not is_first_tick and (job := ctx.job(item.job_id)) is not None:
@@ -135,7 +135,7 @@ def _shelve(ctx: ApplyContext, job: Job, item: FireItem) -> None:
     rows.move_to(shelf_of(last_ms, item.next_ms))
 
 
-def _advance(ctx: ApplyContext, job: Job, item: FireItem) -> bool:
+def advance(ctx: ApplyContext, job: Job, item: FireItem) -> bool:
     """Record the item's ticks, and move the job's cursor. Return False if `max_runs` has stopped even the first."""
     if job.max_runs is not None:
         item = fire_within_limit(ctx, job, item, partial(_create_run, first_ms=item.expected_ms))

@@ -10,6 +10,7 @@ from statemachine.access.grants import GrantKey, grant_key, missing_grant
 from statemachine.access.idempotency import find_idempotency_entry, store_idempotency_entries
 from statemachine.jobs.calendars import add_calendar_refs, unknown_calendar
 from statemachine.jobs.completed import completion_key
+from statemachine.jobs.fire import advance
 from statemachine.jobs.groups import has_unknown_group
 from statemachine.jobs.indexes import index_jobs, job_id_by_name, team_name_key
 from statemachine.jobs.update import update_job, update_rejection
@@ -20,7 +21,7 @@ from statemachine.model.records import (
     IdempotencyEntry,
     Job,
 )
-from statemachine.protocol.commands import CreateJobs, CreateJobsReply, JobReply, PutJob
+from statemachine.protocol.commands import CreateJobs, CreateJobsReply, FireItem, FireRun, JobReply, PutJob
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.max_runs import start_budget
 from statemachine.store.apply_context import ApplyContext
@@ -93,6 +94,21 @@ def _rejection(ctx: ApplyContext, command: PutJob, granted: set[GrantKey]) -> Jo
         # The proposer's skewed clock computed the first tick, so earlier ticks could be lost.
         return JobReply(code="clock_off")
     return None
+
+
+def _due_tick(ctx: ApplyContext, job: Job) -> FireItem | None:
+    """Return the item that fires a new one-off whose time has come, which saves it a second entry in the log.
+
+    Return None if the ticker has to fire it: only a node evaluates jitter, calendars and the misfire policy.
+    """
+    due_ms = job.run_at_ms
+    if due_ms is None or due_ms != job.first_due_ms or ctx.version < 8:
+        return None
+    is_punctual = 0 <= ctx.now_ms - due_ms <= job.misfire_grace_s * 1000
+    if not is_punctual or job.jitter_s or job.exclude_calendars or job.moves or ctx.scheduling.pause is not None:
+        return None
+    run = FireRun(due_ms=due_ms, release_ms=due_ms)
+    return FireItem(job_id=job.job_id, expected_ms=due_ms, version=job.version, epoch=0, runs=(run,), next_ms=None)
 
 
 class _NewJobs:
@@ -170,16 +186,22 @@ class _NewJobs:
         ctx.insert_jobs(jobs, self._shelves)
         ctx.count("jobs", len(jobs))
         index_jobs(ctx, jobs)
-        set_first_ticks(ctx, jobs)
         if self._keys:
             store_idempotency_entries(ctx, self._keys)
-        self._notify_owners()
+        waiting = []
+        for job in jobs:
+            if item := _due_tick(ctx, job):
+                advance(ctx, job, item)  # The tick never enters the `due` index, so no ticker can fire it again.
+            else:
+                waiting.append(job)
+        set_first_ticks(ctx, waiting)
+        self._notify_owners(waiting)
 
-    def _notify_owners(self) -> None:
+    def _notify_owners(self, jobs: Sequence[Job]) -> None:
         """Tell each bucket owner the earliest first tick of its new jobs. It scans for the others from there."""
         ctx = self._ctx
         until_ms = ctx.now_ms + SCANNED_AHEAD_MAX_MS
-        ticks = [(ms, job.job_id) for job in self._added if (ms := job.first_due_ms) is not None and ms <= until_ms]
+        ticks = [(ms, job.job_id) for job in jobs if (ms := job.first_due_ms) is not None and ms <= until_ms]
         earliest = {ctx.owner_of(job_id): (job_id, due_ms) for due_ms, job_id in sorted(ticks, reverse=True)}
         for job_id, due_ms in earliest.values():
             notify_bucket_owner(ctx, job_id, due_ms)

@@ -16,6 +16,7 @@ from node.interface.jobs import (
     JobCreated,
     JobName,
     JobPut,
+    JobView,
 )
 from node.policy.edits import with_timeline
 from node.policy.keys import is_waiting, with_current_time, with_remembered_time
@@ -55,7 +56,7 @@ class JobPuts(JobCreates, EffectWaiter):
         result = await self._put(put)
         if result.created:
             stored = await read_after_commit("The job was created", self._read_back(result.job_id))
-            return dataclasses.replace(stored, created=True)
+            return dataclasses.replace(stored, view=_with_first_run(stored.view, result), created=True)
         return await read_after_commit("The job was updated", self._changed(result.job_id, result.version))
 
     async def put_many(self, puts: Sequence[JobPut]) -> Sequence[JobCreated | HoraeError]:
@@ -189,6 +190,13 @@ class JobPuts(JobCreates, EffectWaiter):
             return result
         stored = await read_after_commit("The job was written", self._read_back(result.job_id))
         return replace(result, next_run_ms=stored.view.next_run_ms, warnings=stored.warnings)
+
+
+def _with_first_run(view: JobView, created: JobCreated) -> JobView:
+    """Show a new job's first run as its next, as a POST does, even if that run was due and is already queued."""
+    if view.next_run_ms is not None or created.next_run_ms is None:
+        return view
+    return dataclasses.replace(view, next_run_ms=created.next_run_ms, next_tick_ms=view.job.run_at_ms, finished=False)
 
 
 def _check_preconditions(put: JobPut, stored: Job | None) -> None:

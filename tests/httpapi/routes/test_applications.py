@@ -23,7 +23,7 @@ REPORT = {"run_id": "r", "fence_token": 1, "outcome": "succeeded"}
 
 @pytest.mark.slow
 async def test_a_run_keeps_its_output_and_result(api: TestClient, client: AsyncClient, backend: Backend) -> None:
-    job = await create_job(api, name="shop.mail:send.a/b", target=TARGET, schedule=None, run_in=0, args=[1])
+    job = await create_job(api, name="shop.mail:send.a/b", target=TARGET, schedule=None, run_in=1, args=[1])
     run_id = backend.fire(job["job_id"])
     backend.clock.now_ms += 2000
     metrics = await (await api.get("/metrics")).text()
@@ -108,7 +108,7 @@ async def test_an_open_poll_delays_neither_writes_nor_shutdown(
 
 
 async def test_cut_that_a_task_worker_made_is_recorded(api: TestClient, client: AsyncClient, backend: Backend) -> None:
-    run_id = backend.fire((await create_job(api, target=TARGET, schedule=None, run_in=0))["job_id"])
+    run_id = backend.fire((await create_job(api, target=TARGET, schedule=None, run_in=1))["job_id"])
     [run] = (await send(api, "POST", f"{SHOP}:poll", POLL))["runs"]
     output, attempt = Output(), {"run_id": run_id, "fence_token": run["fence_token"]}
     for _ in range(100):
@@ -124,7 +124,7 @@ async def test_cut_that_a_task_worker_made_is_recorded(api: TestClient, client: 
 async def test_output_is_readable_as_soon_as_its_result_is(
     api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    run_id = backend.fire((await create_job(api, target=TARGET, schedule=None, run_in=0))["job_id"])
+    run_id = backend.fire((await create_job(api, target=TARGET, schedule=None, run_in=1))["job_id"])
     await send(api, "POST", f"{SHOP}:poll", POLL)
     propose, reads = backend.log.propose, []
 

@@ -279,7 +279,7 @@ def test_an_update_cannot_pass_an_unfired_tick(owned: Driver) -> None:
 def test_a_moved_one_off_records_its_old_time_only_if_that_has_passed(
     owned: Driver, old_ms: int, reasons: list[str]
 ) -> None:
-    owned.put("A", expressions=(), run_at_ms=old_ms, first_due_ms=old_ms)
+    owned.put("A", expressions=(), run_at_ms=old_ms, first_due_ms=old_ms, misfire_grace_s=0)  # It stays unfired.
     new_ms = NOW_MS + 5 * SECOND
     assert owned.put("A", version=2, expressions=(), run_at_ms=new_ms, first_due_ms=new_ms).next_ms == new_ms
     with owned.read_view() as view:

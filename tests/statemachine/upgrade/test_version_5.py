@@ -44,7 +44,7 @@ def test_other_jobs_are_not_rewritten(owned: Driver) -> None:
 
 def delete_one_off(driver: Driver, *, has_run: bool, at_ms: int = NOW_MS - 500, after: str = "delete") -> None:
     """Create a one-off job, and leave its tombstone as version 5 wrote it."""
-    driver.put("A", after_completion=after, run_at_ms=at_ms, first_due_ms=at_ms, expressions=())
+    driver.put("A", after_completion=after, run_at_ms=at_ms, first_due_ms=at_ms, expressions=(), misfire_grace_s=0)
     if has_run:
         driver.apply(fire(tick(at_ms)))
         driver.apply(finish(run_id_of("A", at_ms)))

@@ -10,9 +10,10 @@ from tests.support.horae.cli import Horae, shown_job
 from tests.support.httpapi.threaded import Server
 
 
-def schedule(horae: Horae, task: str, key: str) -> str:
+def schedule(horae: Horae, task: str, key: str, run_in: str = "0") -> str:
     target = ("--application", "shop", "--task", task, "--max-retries", "0", "--after-completion", "delete")
-    return json.loads(horae("job", "create", "--name", f"shop.{task}.{key}", "--run-in", "0", *target).stdout)["job_id"]
+    created = horae("job", "create", "--name", f"shop.{task}.{key}", "--run-in", run_in, *target)
+    return json.loads(created.stdout)["job_id"]
 
 
 def work(server: Server, worker: str, task: str, **result: Any) -> None:
@@ -31,7 +32,7 @@ def lines(horae: Horae, *arguments: str) -> list[str]:
 
 def test_counts_follow_a_redrive_by_task(horae: Horae, server: Server) -> None:
     for key, task in enumerate(["old", *["remind"] * 4]):
-        server.backend.fire(schedule(horae, task, str(key)))
+        schedule(horae, task, str(key))
     with Client(server.address) as client:
         client.register_release("shop", {"release": "r2", "tasks": [{"name": "remind", "max_concurrent": 3}]})
     server.backend.clock.now_ms += 2000
@@ -56,7 +57,7 @@ def test_counts_follow_a_redrive_by_task(horae: Horae, server: Server) -> None:
 def test_status_is_found_by_key(horae: Horae, server: Server) -> None:
     status = ("task", "status", "shop", "remind", "order/7")
     horae(*status, exit_code=1)
-    job_id = schedule(horae, "remind", "order/7")
+    job_id = schedule(horae, "remind", "order/7", run_in="1")
     assert "state scheduled" in lines(horae, *status)
     server.backend.fire(job_id, is_last=True)
     work(server, "w1", "remind", outcome="succeeded", output="one\n\x1b]0;two\n", result={"id": 3})
@@ -67,7 +68,7 @@ def test_status_is_found_by_key(horae: Horae, server: Server) -> None:
 
 @pytest.mark.slow
 def test_status_says_why_a_lost_attempt_has_no_output(horae: Horae, server: Server) -> None:
-    server.backend.fire(schedule(horae, "remind", "7"), is_last=True)
+    schedule(horae, "remind", "7")
     work(server, "w1", "remind", outcome="lost")
     assert lines(horae, "task", "status", "shop", "remind", "7")[-1].startswith("Attempt 1 was lost.")
 
@@ -82,13 +83,13 @@ def test_a_task_job_is_listed_and_updated(horae: Horae) -> None:
 
 
 def test_a_task_is_paused_purged_and_resumed(horae: Horae, server: Server) -> None:
-    server.backend.fire(schedule(horae, "remind", "1"), is_last=True)
+    schedule(horae, "remind", "1")
     horae("task", "pause", "shop", "remnid", exit_code=1)
     horae("task", "pause", "shop", "remind", "--reason", "mail is down")
     assert {"health paused", "pause_reason mail is down"} <= set(lines(horae, "task", "show", "shop", "remind"))
     horae("task", "purge", "shop", "remind", exit_code=2)
     assert lines(horae, "task", "purge", "shop", "remind", "--yes") == ["1 call deleted"]
-    server.backend.fire(schedule(horae, "remind", "2"), is_last=True)
+    schedule(horae, "remind", "2")
     horae("task", "resume", "shop", "remind")
     work(server, "w1", "remind", outcome="succeeded")
     assert len(lines(horae, "run", "list", "--application", "shop", "--task", "remind", "--state", "succeeded")) == 2
@@ -110,7 +111,7 @@ def test_calls_are_listed_only_on_request(horae: Horae) -> None:
 @pytest.mark.slow
 def test_dead_runs_are_grouped_by_exception_type(horae: Horae, server: Server) -> None:
     for key, error in enumerate(["KeyError: 1", "KeyError: 2", "TimeoutError"]):
-        server.backend.fire(schedule(horae, "remind", str(key)), is_last=True)
+        schedule(horae, "remind", str(key))
         work(server, f"w{key}", "remind", outcome="failed", detail=error)
 
     def groups() -> list[list[str]]:

@@ -23,12 +23,26 @@ async def errors(api: TestClient, body: Any, path: str = "/v1/jobs") -> dict[str
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("run_in", "delay_ms"), [("3d", 3 * DAY_MS), (1.5, 1500), ("90", 90_000), (0, 0)])
+@pytest.mark.parametrize(("run_in", "delay_ms"), [("3d", 3 * DAY_MS), (1.5, 1500), ("90", 90_000)])
 async def test_run_in_becomes_run_at(api: TestClient, run_in: Any, delay_ms: int) -> None:
     created = await send(api, "POST", "/v1/jobs", ONCE | {"run_in": run_in}, status=201)
     job = await send(api, "GET", f"/v1/jobs/{created['job_id']}")
     assert job["run_at"] == job["next_run_at"] == rfc3339(NOW_MS + delay_ms)
     assert (job["misfire_policy"], "run_in" in job) == ("run_once", False)
+
+
+@pytest.mark.parametrize(("method", "path"), [("POST", "/v1/jobs"), ("PUT", "/v1/jobs/once")])
+async def test_due_job_is_queued_by_its_create_but_not_by_a_dry_run(api: TestClient, method: str, path: str) -> None:
+    body = ONCE | {"run_in": 0}
+    await send(api, "POST", "/v1/jobs:validate", body)
+    steps = [{"operation": "create_job", "body": body}, {"operation": "delete_job", "name": "once"}]
+    tried = await send(api, "POST", "/v1/changes:validate", {"changes": steps})
+    assert [result.get("dropped_runs", 0) for result in tried["results"]] == [0, 1]
+    assert not (await send(api, "GET", "/v1/runs"))["items"]
+    created = await send(api, method, path, body, status=201)
+    assert (created["next_run_at"], created.get("finished", False)) == (rfc3339(NOW_MS), False)
+    [run] = (await send(api, "GET", "/v1/runs"))["items"]
+    assert (run["job_id"], run["due_at"]) == (created["job_id"], rfc3339(NOW_MS))
 
 
 async def test_later_retry_on_another_node_returns_the_same_job(api: TestClient, backend: Backend) -> None:
