@@ -4,7 +4,6 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from http import HTTPStatus
 
 from horae.cli.apply.diff import DesiredJob, read_desired
 from horae.cli.apply.documents import JOB, TEAM, declared, duplicates, job_keys, key_of, kind_of, used_teams
@@ -15,12 +14,12 @@ from horae.cli.apply.prune import Leftovers, find_leftovers
 from horae.cli.apply.resource_writes import apply_resources
 from horae.cli.apply.results import Results
 from horae.cli.apply.teams import check_teams
-from horae.cli.apply.writes import TRIES_MAX, VERSION_CONFLICT, DryRun, with_finished_hint, write_chains
+from horae.cli.apply.writes import TRIES_MAX, DryRun, is_conflict, with_finished_hint, write_chains
 from horae.cli.support.changes import StepResult, changed_credentials, rejection_of
 from horae.cli.support.effects import effects_of
 from horae.cli.support.manifests import STANDARD_INPUT, Document, ManifestError
 from horae.cli.support.output import PROGRESS_MIN_ITEMS, progress
-from horae_sdk import AsyncClient, NoQuorum, Refused, models
+from horae_sdk import AsyncClient, NoQuorum, models
 from node.interface.errors import Invalid
 
 NAMES_LOOKED_UP_MAX = 50
@@ -157,7 +156,7 @@ class Applier:
             is_new = plan.chain.current is None
             if isinstance(rejected, NoQuorum):
                 continue  # It is raised after the other results of its request.
-            if rejected is not None and _is_conflict(rejected, is_new=is_new):
+            if rejected is not None and is_conflict(rejected, is_new=is_new):
                 self._planner.forget(self._manifests[number])
                 del self._plans[number]
                 continue
@@ -216,10 +215,3 @@ class Applier:
             if not self.files.includes(record, self.documents[number].file):
                 owners[f"{record['keys'][0]} in {record['name']}"] += 1
         return owners
-
-
-def _is_conflict(rejected: Refused, *, is_new: bool) -> bool:
-    """Return True if another client created, changed or deleted the job since it was read."""
-    if is_new:
-        return rejected.status == HTTPStatus.CONFLICT and [error.get("path") for error in rejected.errors] == ["name"]
-    return rejected.status in (HTTPStatus.NOT_FOUND, VERSION_CONFLICT)

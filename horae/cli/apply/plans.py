@@ -51,17 +51,11 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @dataclass(kw_only=True)
-class Planner:
-    """The jobs of the cluster that manifests refer to. With `adopts`, the files become the owner of those jobs."""
+class KnownJobs:
+    """The jobs of the cluster that manifests refer to."""
 
-    files: FileSet
-    adopts: bool
     jobs: dict[Key, models.JobResponse | None] = field(default_factory=dict)
     """The jobs that were looked up, with None for a name that is free."""
-    leaving: Mapping[str, models.JobResponse] = field(default_factory=dict)
-    """The jobs that will be pruned, by name. A new job of that name in another team continues their work."""
-    _handovers: dict[str, Handover] = field(default_factory=dict)
-    """The present work of the jobs that are about to be pruned, by job ID."""
     _forbidden: dict[str, Refused] = field(default_factory=dict)
 
     def forget(self, desired: DesiredJob) -> None:
@@ -91,6 +85,18 @@ class Planner:
             both = f"both {desired.renamed_from} and {desired.key[1]} exist"
             raise Invalid.of_field("renamed_from", f"{both}; delete one of these jobs, or remove this field")
         return found[0] if found else None
+
+
+@dataclass(kw_only=True)
+class Planner(KnownJobs):
+    """The plans for the manifests of files. With `adopts`, the files become the owner of existing jobs."""
+
+    files: FileSet
+    adopts: bool
+    leaving: Mapping[str, models.JobResponse] = field(default_factory=dict)
+    """The jobs that will be pruned, by name. A new job of that name in another team continues their work."""
+    _handovers: dict[str, Handover] = field(default_factory=dict)
+    """The present work of the jobs that are about to be pruned, by job ID."""
 
     def update_plan(self, given: DesiredJob, file: str, current: models.JobResponse) -> Plan:
         """Raises Invalid."""

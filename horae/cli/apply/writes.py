@@ -131,19 +131,6 @@ def write_chains(
     return send_chains(client, chains) if dry_run is None else dry_run.try_chains(client, chains)
 
 
-async def write(client: AsyncClient, chain: Chain, dry_run: DryRun | None) -> Json:
-    """Send or try one chain. Return its effects in the changed job or, in a dry run, in the old one. Raises Refused."""
-    if not chain.steps:
-        return chain.current or {}
-    [(_, result)] = [one async for one in write_chains(client, [chain], dry_run)]
-    raise_problem(result)
-    job = chain.current if dry_run else await client.job(result["job_id"])
-    outcome = {"effective": result.get("effective", True), "warnings": result.get("warnings", [])}
-    if "changed_credentials" in result:
-        outcome["changed_credentials"] = result["changed_credentials"]
-    return {**(job or {}), **outcome, **effects_of(result)}
-
-
 def update_chain(desired: DesiredJob, current: Json, changes: Sequence[Change]) -> Chain:
     """Return the chain that makes `changes`. The server keeps the stored value of a placeholder."""
     paths, steps = {change.path for change in changes}, []
@@ -157,8 +144,18 @@ def update_chain(desired: DesiredJob, current: Json, changes: Sequence[Change]) 
 
 
 async def update_job(client: AsyncClient, desired: DesiredJob, current: Json, dry_run: DryRun | None = None) -> Json:
-    """Change the job `current` to `desired` and return it. Raises Refused, with 412 if the job has changed."""
-    return await write(client, update_chain(desired, current, diff_job(desired, current)), dry_run)
+    """Change the job `current` to `desired`. Return the effects in the changed job or, in a dry run, in the old one.
+
+    Raises Refused, with 412 if the job has changed.
+    """
+    chain = update_chain(desired, current, diff_job(desired, current))
+    if not chain.steps:
+        return current
+    [(_, result)] = [one async for one in write_chains(client, [chain], dry_run)]
+    raise_problem(result)
+    job = current if dry_run else await client.job(result["job_id"])
+    outcome = {"effective": result.get("effective", True), "warnings": result.get("warnings", [])}
+    return {**job, **outcome, **effects_of(result)}
 
 
 def update_step(desired: DesiredJob, job: Json) -> Step:
@@ -173,18 +170,6 @@ def _pause_step(desired: DesiredJob, job: Json) -> Step:
 
 def create_chain(desired: DesiredJob) -> Chain:
     return Chain(desired, None, list(_create_steps(desired)))
-
-
-async def create_job(client: AsyncClient, desired: DesiredJob, dry_run: DryRun | None = None) -> Json:
-    """Create a job and return it, or {} in a dry run. Raises Invalid or Refused."""
-    try:
-        job = await write(client, create_chain(desired), dry_run)
-    except Refused as rejected:
-        raise with_finished_hint(rejected) from None
-    if dry_run is None:
-        return job
-    await dry_run.count_new_job(client, desired)
-    return {}
 
 
 def _create_steps(desired: DesiredJob) -> Iterator[Step]:
@@ -238,15 +223,11 @@ def check_no_placeholders(desired: DesiredJob) -> None:
         raise Invalid(errors=[FieldError(path=path, message=message) for path in desired.masked])
 
 
-async def validate_new_job(client: AsyncClient, desired: DesiredJob, dry_run: DryRun | None) -> DesiredJob | None:
-    """Return the `remaining_work` of a new job. Raises Invalid or Refused."""
-    try:
-        remaining = remaining_work(desired, await validate_job(client, desired, dry_run))
-    except Refused as rejected:
-        raise with_finished_hint(rejected) from None
-    if remaining is not None:
-        check_no_placeholders(remaining)
-    return remaining
+def is_conflict(rejected: Refused, *, is_new: bool) -> bool:
+    """Return True if another client created, changed or deleted the job since it was read."""
+    if is_new:
+        return rejected.status == HTTPStatus.CONFLICT and [error.get("path") for error in rejected.errors] == ["name"]
+    return rejected.status in (HTTPStatus.NOT_FOUND, VERSION_CONFLICT)
 
 
 def with_finished_hint(rejected: Refused) -> Invalid | Refused:

@@ -66,7 +66,7 @@ class Scope:
     """Sources and absolute paths of the files next to the input that were not read. Their jobs are left alone."""
 
 
-@dataclass(kw_only=True)
+@dataclass(kw_only=True, eq=False)
 class Outcome:
     """The actual or dry-run result for an entry, or for a job whose entry has disappeared."""
 
@@ -75,7 +75,7 @@ class Outcome:
     name: str | None
     result: Result = "not_tried"
     job: Mapping[str, Any] | None = None
-    """The job as the API last returned it."""
+    """The job as the API listed it, with the result of its write."""
     changes: Sequence[Change] = ()
     kept: Sequence[str] = ()
     """Fields that keep a value that was edited after the previous import."""

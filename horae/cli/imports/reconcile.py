@@ -1,28 +1,38 @@
 """Match entries to the jobs of earlier imports, and create, update or delete jobs through the API."""
 
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from horae.cli.apply.diff import DesiredJob, diff_job, read_desired
+from horae.cli.apply.diff import DesiredJob, read_desired
+from horae.cli.apply.plans import KnownJobs, Plan, create_plans
 from horae.cli.apply.report import COMPLETED, NEW_TEAM
 from horae.cli.apply.teams import check_teams
 from horae.cli.apply.writes import (
+    TRIES_MAX,
     VERSION_CONFLICT,
     Chain,
     DryRun,
-    create_job,
     errors_of,
     format_errors,
-    validate_new_job,
-    write,
+    is_conflict,
+    with_finished_hint,
+    write_chains,
 )
 from horae.cli.imports.entry import Imported, Outcome, Scope
 from horae.cli.imports.merge import digest, digests_of, merge, stored_digests
 from horae.cli.imports.options import ImportOptions
 from horae.cli.support.api import for_each
-from horae.cli.support.changes import changed_credentials, raise_problem, step, try_steps
+from horae.cli.support.changes import (
+    StepResult,
+    changed_credentials,
+    if_unchanged,
+    rejection_of,
+    send_steps,
+    step,
+    try_steps,
+)
 from horae.cli.support.effects import effects_of
 from horae.cli.support.output import Json
 from horae_sdk import AsyncClient, NoQuorum, Refused
@@ -31,9 +41,8 @@ from node.interface.errors import Invalid
 from statemachine.model.job_spec import Notify
 from statemachine.model.limits import NAME_LENGTH_MAX
 
-CONCURRENT_REQUESTS = 8
-"""Enough concurrent requests to share Raft commits without overloading a node."""
 SUFFIX_LENGTH = 6
+MODIFIED = "the job was modified during the import; run the import again"
 UPGRADE_REQUIRED = "urn:horae:error:upgrade-required"
 
 
@@ -144,7 +153,7 @@ class Reconciler:
             and (job["source"]["name"], stored_keys[job["job_id"]][0]) not in keys
             and not (job["source"]["name"] in scope.unread or _is_from(job, scope.unread))
         ]
-        await _for_each(valid, self._save)
+        await self._save(valid)
         for item in valid:
             if item.entry and item.result == "created" and item.team in new_teams:
                 new_teams.remove(item.team)
@@ -152,19 +161,15 @@ class Reconciler:
 
     async def prune(self, outcomes: Sequence[Outcome]) -> None:
         """Delete the jobs, unless they have changed since they were read."""
-
-        async def delete(item: Outcome) -> None:
-            assert item.job is not None
-            if self.options.dry_run:
-                [tried] = await try_steps(self.client, [step("delete_job", item.job)])
-                raise_problem(tried)
-                effects = effects_of(tried)
-            else:
-                deleted = await self.client.delete_job_by_id(item.job["job_id"], version=item.job["version"])
-                effects = effects_of(deleted)
-            item.result, item.job = "pruned", {**item.job, **effects}
-
-        await _for_each(outcomes, delete)
+        jobs = [item.job or {} for item in outcomes]
+        steps = [if_unchanged(step("delete_job", job), job) for job in jobs]
+        if self.options.dry_run:
+            for item, result in zip(outcomes, await try_steps(self.client, steps), strict=True):
+                _record_deletion(item, result)
+            return
+        remaining = iter(outcomes)
+        async for result in send_steps(self.client, steps):
+            _record_deletion(next(remaining), result)
 
     def _warn_about_other_teams(
         self, outcomes: Sequence[Outcome], jobs: Sequence[Json], stored_keys: Mapping[str, Sequence[str]]
@@ -174,55 +179,87 @@ class Reconciler:
             if item.entry and item.job is None and (job := by_key.get((item.entry.source, item.entry.key))):
                 item.entry.notes.append(f"also imported as {job['team']}/{job['name']}; both jobs will run")
 
-    async def _save(self, item: Outcome) -> None:
-        """Create or update a job. Like cron on a machine without mail, it still runs if the nodes cannot send any."""
-        entry, save = item.entry, self._create if item.job is None else self._update
-        assert entry is not None and entry.body is not None
-        try:
-            await save(item)
-        except Refused as rejected:
-            errors = errors_of(rejected)
-            if not all(error.path.startswith("notify.to[") for error in errors):
-                raise
-            entry.notes.append(f"imported without notify.to, until you import it again: {error_lines(rejected)[0]}")
-            if (notify := entry.body.pop("notify")).get("url"):
-                events = notify.get("on", Notify().on)
-                entry.body["notify"] = notify | {"to": [], "on": [name for name in events if name != "output"]}
-            await save(item)
+    async def _save(self, outcomes: Sequence[Outcome]) -> None:
+        """Create or update the jobs. An outcome that is still `not_tried` after its write is planned again."""
+        waiting = outcomes
+        for _ in range(TRIES_MAX):
+            plans = self._update_plans([item for item in waiting if item.job is not None])
+            plans |= await self._create_plans([item for item in waiting if item.job is None])
+            await self._write(plans)
+            waiting = [item for item in waiting if item.result == "not_tried"]
+        for item in waiting:
+            item.result, item.errors = "refused", [MODIFIED]
 
-    async def _create(self, item: Outcome) -> None:
-        entry, number = item.entry, 0
-        assert entry is not None
-        desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=0)
-        while taken := (await self.client.jobs(team=item.team, name=item.name))["items"]:
-            if digest(taken[0]["source"]) == digest(desired.definition["source"]):  # A concurrent import created it.
-                item.job, item.result = taken[0], "unchanged"
-                return
-            entry.notes.append(_name_note(taken[0], desired))
-            item.name, number = _with_suffix(item, number), number + 1
-            desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=0)
-        remaining = await validate_new_job(self.client, desired, self._dry_run)
-        if remaining is None:
-            entry.notes.append(f"not created again: {COMPLETED}")
-            item.result = "completed"
-            return
-        item.job = await create_job(self.client, remaining, self._dry_run) or None
-        item.changes, item.result = diff_job(remaining, None), "created"
+    async def _create_plans(self, outcomes: Sequence[Outcome]) -> dict[Outcome, Plan]:
+        """Return the plans of new jobs. An outcome that needs none gets its result."""
+        named = await self._find_free_names(outcomes)
+        items, plans = list(named), {}
+        found = await create_plans(self.client, dict(enumerate(named.values())), self._dry_run or DryRun())
+        for number, plan in sorted(found.items()):
+            item = items[number]
+            if not isinstance(plan, Plan):
+                _reject(item, plan)
+            elif plan.result == "completed":
+                _entry_of(item).notes.append(f"not created again: {COMPLETED}")
+                item.result = "completed"
+            else:
+                plans[item] = plan
+        return plans
 
-    async def _update(self, item: Outcome) -> None:
-        entry, job = item.entry, item.job
-        assert entry is not None and job is not None
-        desired = read_desired(manifest_of(entry, item.name), team=None, now_ms=0)
+    async def _find_free_names(self, outcomes: Sequence[Outcome]) -> dict[Outcome, DesiredJob]:
+        """Return the manifests of new jobs, with a suffix for each name that another job has."""
+        known, manifests = KnownJobs(), dict[Outcome, DesiredJob]()
+        unchecked, number = outcomes, 0
+        while unchecked:
+            wanted, unchecked = {item: _desired_job(item) for item in unchecked}, []
+            await known.look_up(self.client, wanted.values())
+            for item, desired in wanted.items():
+                try:
+                    taken = known.current(desired)
+                except Refused as rejected:
+                    _reject(item, rejected)
+                    continue
+                if taken is None:
+                    manifests[item] = desired
+                elif digest(taken["source"]) == digest(desired.definition["source"]):
+                    item.job, item.result = taken, "unchanged"  # A concurrent import created it.
+                else:
+                    _entry_of(item).notes.append(_name_note(taken, desired))
+                    item.name = _with_suffix(item, number)
+                    unchecked.append(item)
+            number += 1
+        return {item: manifests[item] for item in outcomes if item in manifests}
+
+    def _update_plans(self, outcomes: Sequence[Outcome]) -> dict[Outcome, Plan]:
+        """Return the plans of existing jobs. An outcome that needs none gets its result."""
+        plans = {}
+        for item in outcomes:
+            try:
+                plan = self._update_plan(item)
+            except Invalid as invalid:
+                _reject(item, invalid)
+                continue
+            if plan is not None and plan.chain.steps:
+                plans[item] = plan
+            elif plan is not None:
+                _accept(item, plan, {})
+        return plans
+
+    def _update_plan(self, item: Outcome) -> Plan | None:
+        """Return the plan of an existing job, or record why it must not be updated. Raises Invalid."""
+        entry, job = _entry_of(item), item.job
+        assert job is not None
+        desired = _desired_job(item)
         source = desired.request["source"]
         may_update = entry.update_error is None or _is_from(job, [entry.origin])
         if not may_update and source["digests"] != stored_digests(desired, job):
             item.result, item.errors = "refused", [f"differs from job {item.name}; {entry.update_error}"]
-            return
+            return None
         merged = merge(desired, job, on_conflict=self.options.on_conflict)
         item.kept, item.conflicts = merged.kept, merged.conflicts
         if merged.conflicts:
             item.result = "conflict"
-            return
+            return None
         if desired.has_secret and not may_update:
             # An unrelated input can differ in nothing but a credential.
             merged.patch = {}
@@ -234,17 +271,84 @@ class Reconciler:
             steps.append(step("patch_job", job, merged.patch | {"source": source | {"digests": digests}}))
         if merged.resumes:
             steps.append(step("resume_job", job))
-        item.job = await write(self.client, Chain(desired, job, steps), self._dry_run)
-        item.changes = merged.changes
-        if self.options.dry_run:
-            item.changes = [*merged.changes, *changed_credentials(item.job)]
-        elif desired.has_secret and item.job["version"] != job["version"]:
-            item.changes = [*merged.changes, *await self._changed_credentials(job, item.job)]
-        item.result = "updated" if item.changes else "unchanged"
+        return Plan(chain=Chain(desired, job, steps), result="updated", changes=merged.changes)
 
-    async def _changed_credentials(self, before: Json, job: Json) -> list[Change]:
-        found = await self.client.diff_job(job["job_id"], from_version=before["version"], to_version=job["version"])
-        return [Change(**change) for change in found["changes"] if change.get("new") == NEW_SECRET]
+    async def _write(self, plans: Mapping[Outcome, Plan]) -> None:
+        """Carry out plans. A new job whose name was taken meanwhile gets no result."""
+        items, with_secrets = list(plans), []
+        async for place, result in write_chains(self.client, [plan.chain for plan in plans.values()], self._dry_run):
+            item = items[place]
+            chain = plans[item].chain
+            if (rejected := await self._rejection(chain, result)) is not None:
+                _reject(item, rejected)
+            elif "problem" not in result:
+                _accept(item, plans[item], result)
+                if chain.current and chain.desired.has_secret and result.get("version", 0) > chain.current["version"]:
+                    with_secrets.append((item, chain.current))
+        await for_each(with_secrets, lambda pair: self._add_changed_credentials(*pair))
+
+    async def _rejection(self, chain: Chain, result: StepResult) -> Invalid | Refused | None:
+        """Return the error to report for a chain's result, if there is one."""
+        rejected = rejection_of(result)
+        if chain.current is not None:
+            return rejected
+        if rejected is not None:
+            return None if is_conflict(rejected, is_new=True) else with_finished_hint(rejected)
+        try:
+            if self._dry_run is not None:
+                await self._dry_run.count_new_job(self.client, chain.desired)
+        except (Invalid, Refused) as error:
+            return error
+        return None
+
+    async def _add_changed_credentials(self, item: Outcome, before: Json) -> None:
+        """Ask the server which credentials an update has replaced, because only it can compare them."""
+        assert item.job is not None
+        versions = {"from_version": before["version"], "to_version": item.job["version"]}
+        found = await self.client.diff_job(before["job_id"], **versions)
+        if credentials := [Change(**change) for change in found["changes"] if change.get("new") == NEW_SECRET]:
+            item.changes, item.result = [*item.changes, *credentials], "updated"
+
+
+def _entry_of(item: Outcome) -> Imported:
+    assert item.entry is not None
+    return item.entry
+
+
+def _desired_job(item: Outcome) -> DesiredJob:
+    return read_desired(manifest_of(_entry_of(item), item.name), team=None, now_ms=0)
+
+
+def _accept(item: Outcome, plan: Plan, result: StepResult) -> None:
+    current = plan.chain.current
+    item.changes = [*plan.changes, *changed_credentials(result)]
+    item.job = {**(current or {}), **result} or None
+    item.result = "created" if current is None else "updated" if item.changes else "unchanged"
+
+
+def _reject(item: Outcome, rejected: Invalid | Refused) -> None:
+    """Record a rejection. Like cron on a machine without mail, a job still runs if the nodes cannot send any."""
+    if isinstance(rejected, NoQuorum):
+        return  # It is raised after the other results of its request.
+    entry = _entry_of(item)
+    assert entry.body is not None
+    notify = entry.body.get("notify") or {}
+    if not (notify.get("to") and all(error.path.startswith("notify.to[") for error in errors_of(rejected))):
+        item.result, item.errors = "refused", error_lines(rejected)
+        return
+    entry.notes.append(f"imported without notify.to, until you import it again: {error_lines(rejected)[0]}")
+    del entry.body["notify"]
+    if notify.get("url"):
+        events = notify.get("on", Notify().on)
+        entry.body["notify"] = notify | {"to": [], "on": [name for name in events if name != "output"]}
+
+
+def _record_deletion(item: Outcome, result: StepResult) -> None:
+    rejected = rejection_of(result)
+    if rejected is None:
+        item.result, item.job = "pruned", {**(item.job or {}), **effects_of(result)}
+    elif not isinstance(rejected, NoQuorum):
+        item.result, item.errors = "refused", error_lines(rejected)
 
 
 def _is_of_other_machine(job: Json, scope: Scope) -> bool:
@@ -264,24 +368,10 @@ def _is_same_work(job: Json, desired: DesiredJob) -> bool:
     return digest(ours) == digest(theirs)
 
 
-async def _for_each(outcomes: Sequence[Outcome], work: Callable[[Outcome], Awaitable[None]]) -> None:
-    """Process the outcomes concurrently. A rejected request affects only its outcome; other errors stop the rest."""
-
-    async def process(item: Outcome) -> None:
-        try:
-            await work(item)
-        except NoQuorum:
-            raise
-        except (Invalid, Refused) as error:
-            item.result, item.errors = "refused", error_lines(error)
-
-    await for_each(outcomes, process, at_once=CONCURRENT_REQUESTS)
-
-
 def error_lines(rejected: Invalid | Refused) -> list[str]:
     """Return one message for each field that the client or the server rejected."""
     if isinstance(rejected, Refused) and rejected.status == VERSION_CONFLICT:
-        return ["the job was modified during the import; run the import again"]
+        return [MODIFIED]
     if isinstance(rejected, Refused) and rejected.problem.get("type") == UPGRADE_REQUIRED:
         return [rejected.detail]  # Unlike the field error, it has the remedy.
     return format_errors(rejected)

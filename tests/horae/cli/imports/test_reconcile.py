@@ -15,6 +15,8 @@ from horae.cli.imports.importer import run_import
 from horae.cli.imports.merge import digest
 from horae.cli.imports.options import ImportOptions, import_options
 from horae.cli.support.api import call
+from statemachine.model.job_spec import JobRequest
+from statemachine.model.targets import NoopTarget
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
 
@@ -116,6 +118,23 @@ def test_job_made_by_hand_is_never_replaced(cluster: Cluster) -> None:
     cluster.horae("job", "apply", "-f", "-", input=manifest, exit_code=1)
     cluster.load("@daily backup", flags="--prune --yes")
     assert (len(cluster.jobs()), cluster.jobs()["backup"]["version"]) == (2, 1)
+
+
+def test_name_that_is_taken_during_the_import_gets_a_suffix(cluster: Cluster, server: Server) -> None:
+    sizes = []
+
+    async def create_many(create_many: Any, jobs: Any) -> Any:
+        if not sizes:
+            await create_many.__self__.create(JobRequest(name="b", schedule="@every 1h", target=NoopTarget()))
+        sizes.append(len(jobs))
+        return await create_many(jobs)
+
+    server.backend.intercept("jobs.create_many", create_many)
+    items = cluster.load("@daily a", "@daily b", "@daily c")
+    assert [(name[:2], result) for name, result in results(items).items()] == [
+        (name, "created") for name in ("a", "b-", "c")
+    ]
+    assert sizes == [3, 1]
 
 
 def test_entry_is_imported_without_mail_if_the_nodes_cannot_send_any(cluster: Cluster) -> None:
