@@ -6,7 +6,7 @@ All errors are reported at once, each with its field path. The functions are pur
 import re
 from collections.abc import Container, Iterable, Iterator, Sequence
 from operator import attrgetter
-from typing import Any, get_args
+from typing import Any, NamedTuple, get_args
 
 import msgspec
 
@@ -24,6 +24,7 @@ from node.cron.schedule import (
     instant_text,
     is_in_gap,
     parse_run_at,
+    uses_hash,
 )
 from node.interface.errors import FieldError, Invalid
 from node.interface.jobs import has_interval_mode
@@ -145,6 +146,32 @@ def admit(
         ticks_after_ms=now_ms if first_due_ms is None else min(start_ms, first_due_ms - 1),
         hash_seed=hash_seed,
     )
+
+
+class Admitted(NamedTuple):
+    """A request for a new job, and its result. The lines of a batch often differ only in `name` and `args`."""
+
+    request: JobRequest
+    job: Job
+
+    def is_like(self, request: JobRequest, now_ms: int) -> bool:
+        """Return whether admitting `request` at `now_ms` would give this job with another ID, name and `args`."""
+        if now_ms != self.job.created_ms or request.target != self.request.target:
+            return False
+        if msgspec.structs.replace(request, name=self.request.name, args=self.request.args) != self.request:
+            return False
+        # Python finds 1 equal to true, and a target can hold any JSON value.
+        is_same_text = msgspec.json.encode(request.target) == msgspec.json.encode(self.request.target)
+        return is_same_text and not uses_hash(self.job.expressions)
+
+    def job_for(self, request: JobRequest, job_id: str) -> Job:
+        """Return the job for a request that `is_like` accepts. Raises Invalid."""
+        error = name_error(request.name, NAME_LENGTH_MAX)
+        errors = [] if error is None else [("name", error)]
+        args = _encode_args(request.args, errors)
+        if errors:
+            raise Invalid(errors=field_errors(errors))
+        return msgspec.structs.replace(self.job, job_id=job_id, name=request.name, args=args)
 
 
 def _start_ms(request: JobRequest, now_ms: int, errors: list[ErrorAt]) -> int:

@@ -262,8 +262,11 @@ class Job(JobSpec, frozen=True, kw_only=True, omit_defaults=True):
     moves: Annotated[TickMoves | None, OMIT_DEFAULT] = None
     """Set if the job has `move_ticks`, or if its timeline may still have moved ticks."""
     sealed: SealedTexts = ()
-    has_long_default_grace: Annotated[bool, since(8)] = False
-    """True if `misfire_grace_s` exceeds a minute, and follows from the schedule (node/policy/default_grace.py)."""
+    has_long_default_grace: Annotated[bool, since(8)] = msgspec.field(default=False, name="lg")
+    """True if `misfire_grace_s` exceeds a minute, and follows from the schedule (node/policy/default_grace.py).
+
+    Most jobs have it, so its stored name is short.
+    """
     has_own_short_grace: Annotated[bool, since(8)] = False
     """True if the user has set `misfire_grace_s` to a minute, which would otherwise count as the default."""
     hash_seed: Annotated[str | None, doc("Seed.", max_length=HASH_SEED_LENGTH_MAX), since(8)] = None

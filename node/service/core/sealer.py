@@ -39,11 +39,17 @@ type Found = Mapping[int, Sequence[Credential]]
 async def find_credentials(command: Command) -> Found:
     """Return the credentials that one of COMMANDS_WITH_CREDENTIALS has in plain text."""
     found = {}
+    searched, credentials = None, list[Credential]()
     async for number, part in in_turns(enumerate(_parts(command))):
-        record = part.job if type(part) is PutJob else part.team if type(part) is PutTeam else None
-        if record is not None and (credentials := plain_credentials(record)):
+        if type(part) is PutJob:
+            # Jobs that were admitted together share these objects (`Admitted`).
+            searchable = id(part.job.target), id(part.job.notify), part.job.sealed
+            if searchable != searched:
+                searched, credentials = searchable, plain_credentials(part.job)
             found[number] = credentials
-    return found
+        elif type(part) is PutTeam:
+            found[number] = plain_credentials(part.team)
+    return {number: credentials for number, credentials in found.items() if credentials}
 
 
 def _parts(command: Command) -> Sequence[Command]:

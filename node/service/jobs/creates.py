@@ -23,6 +23,7 @@ from node.policy.default_grace import with_short_default_grace
 from node.policy.move_edits import with_first_moves
 from node.policy.timeline import second_due_ms
 from node.policy.validation import (
+    Admitted,
     admit,
     local_times_of,
     position_ms,
@@ -65,6 +66,7 @@ class JobCreates(JobWriter):
         self._create_groups = CreateGroups(self._propose_together)
         self._team_names = TeamNames(deps.reads)
         self._cluster_version = 0
+        self._last_new: Admitted | None = None
 
     async def create(self, request: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         """Create a job. Repeating the request with the same key returns the first job."""
@@ -109,6 +111,14 @@ class JobCreates(JobWriter):
         return self._create_groups.add(create)
 
     def _admit(self, request: JobRequest, job_id: str, now_ms: int, replaced: Job | None = None) -> Job:
+        if replaced is not None:
+            return self._admit_definition(request, job_id, now_ms, replaced)
+        if self._last_new is not None and self._last_new.is_like(request, now_ms):
+            return self._last_new.job_for(request, job_id)
+        self._last_new = Admitted(request, self._admit_definition(request, job_id, now_ms, None))
+        return self._last_new.job
+
+    def _admit_definition(self, request: JobRequest, job_id: str, now_ms: int, replaced: Job | None) -> Job:
         request = with_stored_credentials(request, replaced)
         job = admit(
             request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local, before=replaced
