@@ -11,8 +11,7 @@ from executor.base import watchdog
 from node.base.worker_protocol import Assigned, Update
 from node.runner.assignment import Callbacks
 from node.runner.target_secrets import TargetSecrets
-from statemachine.model.limits import INT_MAX
-from statemachine.model.records import DISCONNECTED, Job, Run, RunKind, RunState, Session, Token
+from statemachine.model.records import DISCONNECTED, Run, RunKind, RunState, Session, Token
 from statemachine.model.workers import WorkerSession, may_hold
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import parse_run_id
@@ -146,7 +145,7 @@ class ClaimFeed:
             job=replace(job, notify=None),  # It may hold a signing key that only the leader needs.
             weight=1 if team is None else team.weight,
             backfill=None if key is None else view.backfill(key.nonce),
-            superseded_by=_superseded_by(run, latest),
+            superseded_by=view.superseded_by(run),
             denial=denial,
             secrets=secrets,
             secret_errors=errors,
@@ -155,9 +154,3 @@ class ClaimFeed:
 
 
 _HELD = (RunState.CLAIMED, RunState.RUNNING)
-
-
-def _superseded_by(run: Run, latest: Job) -> int | None:
-    if latest.deleted_ms is not None:
-        return INT_MAX
-    return latest.version if latest.version != run.job_version else None

@@ -242,7 +242,7 @@ class Runner:
         held = self._keeper.incarnation
         if held is not None and session is not None and _has_ended(held, session):
             self.on_session_ended(held)
-        self.reconciliation.wake()
+        self.reconciliation.recover_events()
 
     def _on_reconciled(self, event: Reconciled) -> None:
         with self._source.read_view() as view:
@@ -251,6 +251,7 @@ class Runner:
         self._builder.expire(self._clock.wall_ms())
         self._timer_events.append(event)
         self._timer_events.extend(Stopped(key=key) for key in event.stopped)
+        self._timer_events.extend(event.superseded)
         self._wakeup.wake()
 
     # Main loop
@@ -423,7 +424,7 @@ class Runner:
         if self._keeper.incarnation is not None and self._keeper.incarnation != self._timers.session:
             self._timers.open(self._keeper.incarnation)
             logger.info("opened session %d", self._keeper.incarnation)
-            self.reconciliation.wake()
+            self.reconciliation.recover_events()
 
     def _take(self, claims: Sequence[RunClaimed]) -> None:
         if not claims:

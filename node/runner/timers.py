@@ -94,6 +94,7 @@ class Reconciled:
     unknown: Sequence[RunClaimed] = ()
     stopped: Sequence[ClaimKey] = ()
     """Claims that were asked to stop, in case the event was lost."""
+    superseded: Sequence[Superseded] = ()
 
 
 TimerEvent = Claimed | Finished | Superseded | Stopped | SessionLost | ShuttingDown | Paused | Reconciled

@@ -121,6 +121,9 @@ class Claims:
     def job_version(self, job_id: str, version: int) -> Job | None:
         return claim.job if (claim := self._latest(job_id, version)) else None
 
+    def superseded_by(self, run: Run) -> int | None:
+        return claim.superseded_by if (claim := self._claims.get(run.run_id)) else None
+
     def missing_grant(self, job: Job) -> str | None:
         return claim.denial if (claim := self._latest(job.job_id, job.version)) else None
 

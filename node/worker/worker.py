@@ -129,7 +129,7 @@ class Worker:
         """Wait for the claims of the first session: an attempt that survived a restart is killed if it has none."""
         while (session := self.runner.session) is None or self._claims.incarnation < session:  # noqa: ASYNC110
             await asyncio.sleep(self._config.step_every_s)
-        self.runner.reconciliation.wake()
+        self.runner.reconciliation.recover_events()
         await self.runner.reconciliation.run()
 
     def _on_message(self, message: GatewayMessage | Welcome) -> None:

@@ -267,6 +267,13 @@ class ReadView(TableReader):
             return job
         return self._transaction.read(archive_key(job_id, version), self._tables.job_archive, decode_job)
 
+    def superseded_by(self, run: Run) -> int | None:
+        """Return the version of a run's job if the run has an earlier one, INT_MAX if the job is deleted, or None."""
+        job = self.job(run.job_id)
+        if job is None or job.deleted_ms is not None:
+            return INT_MAX
+        return None if job.version == run.job_version else job.version
+
     def job_history(self, job_id: str) -> JobHistory | None:
         """Return the kept versions of a live or deleted job, or None if it is unknown."""
         job = self.job(job_id)

@@ -11,7 +11,7 @@ from statemachine.model.job_spec import JobRequest
 from statemachine.model.records import RunState
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
-from statemachine.protocol.commands import ExpireSession
+from statemachine.protocol.commands import DeleteJob, ExpireSession, PauseJob
 from tests.support.node.fixtures import CONFIG, LiveNode, open_node
 
 pytestmark = pytest.mark.slow
@@ -48,6 +48,23 @@ async def test_ticks_in_a_snapshot_are_fired(live: LiveNode) -> None:
     created = await live.service.jobs.create(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
     live.log.state_replaced()
     await live.wait_for_runs(created.job_id, (RunState.CLAIMED, RunState.SUCCEEDED), 1)
+
+
+@pytest.mark.parametrize("is_claim_known", [False, True])
+@pytest.mark.parametrize("change", [DeleteJob, PauseJob])
+async def test_claim_of_a_job_that_changed_in_a_snapshot_is_withdrawn(live, change, is_claim_known):
+    """An unknown claim is also what a node finds if the claim and the change overtake the opening of its session."""
+    live.log.events_lost = False
+    created = await live.service.jobs.create(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
+    run = max(await live.wait_for_runs(created.job_id, (RunState.CLAIMED,), 3), key=lambda run: run.due_ms)
+    if not is_claim_known:
+        runner = live.node.runtime.runner
+        runner.step()
+        runner._timers.open(runner.session)
+    live.log.events_lost = True
+    live.log.apply([encode_command(change(now_ms=live.clock.wall_ms(), job_id=created.job_id))])
+    live.log.state_replaced()
+    assert (await live.wait_for_run(run, RunState.SKIPPED, RunState.SUCCEEDED)).attempts == ()
 
 
 async def test_session_that_ended_in_a_snapshot_lapses_immediately(live: LiveNode) -> None:

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from statemachine.model.limits import RUNS_SCAN_MAX
+from statemachine.model.limits import INT_MAX, RUNS_SCAN_MAX
 from statemachine.model.records import AttemptOutcome, BucketOwner, RunKind, RunState
 from statemachine.protocol.commands import (
     AssignBuckets,
@@ -73,6 +73,21 @@ def test_a_deleted_job_is_still_found_by_its_id(five_jobs: Driver) -> None:
         assert view.next_run_ms("E") is None
         assert view.job("Z") is None
         assert view.next_run_ms("Z") is None
+
+
+def test_run_is_superseded_by_a_later_version_or_a_deletion(driver):
+    driver.put("A")
+    run = driver.run(driver.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="n")).reply.run_id)
+
+    def superseded_by():
+        with driver.read_view() as view:
+            return view.superseded_by(run)
+
+    assert superseded_by() is None
+    driver.put("A", version=2, timeout_s=2.0)
+    assert superseded_by() == 2
+    driver.apply(DeleteJob(now_ms=NOW_MS, job_id="A"))
+    assert superseded_by() == INT_MAX
 
 
 def test_earlier_versions_are_kept_for_runs_that_are_retried(driver: Driver) -> None:
