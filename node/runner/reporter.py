@@ -3,11 +3,13 @@
 Retrying is safe because the state machine ignores duplicates. Any response, including a rejection, is final.
 
 Routine results are held, so that they share a log entry, and so that the cost of a burst's results on every replica is
-paid after its last start.
+paid after its last start. They then go in rounds, each in order of run ID, so that the results of one entry change
+neighbouring rows. The next round grows while the last is proposed: the slower the log, the fewer pages a result costs.
 """
 
 import asyncio
 import logging
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from math import inf
 from operator import attrgetter
@@ -37,8 +39,6 @@ PATIENCE = 6
 """Factor on the timeout of a report. The log's own retries are applied once, but each new send is applied again."""
 BATCH_REPORTS = 256
 """Reports that are proposed together. The load sets how many such batches are in flight."""
-HELD_IN_FLIGHT_MAX = 2 * BATCH_REPORTS
-"""Reports in flight up to which held results are added before their limit. Other commands wait for these."""
 _FLOW = "/reports"
 """The flow of all reports in the log. Teams have taken turns by then, and none can have this name."""
 
@@ -49,46 +49,42 @@ OnResponse = Callable[[Report, AnyReply], None]
 _Item = tuple[Report, bytes, OnResponse]
 
 
-class _Held(msgspec.Struct, gc=False):
-    result: Success
-    on_response: OnResponse
-    team: str
+class _Round(msgspec.Struct):
+    """Held results of all teams. They are released together, at the latest when the first reaches its limit."""
 
-    def item(self) -> _Item:
-        report = self.result.build()
-        return report, encode_command(report), self.on_response
+    until_s: float = inf
+    """That limit, as a monotonic time."""
+    results: list[Success] = []
 
 
-class _Group(msgspec.Struct):
-    """The held results of all teams whose limit is the same batch, at the monotonic time `until_s`."""
-
-    until_s: float
-    held: list[_Held] = []
-    released: list[_Held] = []
-    """The results that wait only for room in the log, last run id first."""
-
-
-_run_id = attrgetter("result.claim.run_id")
+_run_id = attrgetter("claim.run_id")
 
 
 class Reporter:
-    """Queue of reports. Bounded by the node's claims, because each claim has one report in flight at a time."""
+    """Queue of reports. Bounded by the node's claims, because each claim has one report in flight at a time.
 
-    def __init__(self, log: Proposer, *, timeout_s: float) -> None:
+    `on_held_response` is called with the response to each held result.
+    """
+
+    def __init__(self, log: Proposer, on_held_response: OnResponse, *, timeout_s: float) -> None:
         self._log = log
+        self._on_held_response = on_held_response
         self._timeout_s = timeout_s
         self._length = 0
-        self._groups: dict[int, _Group] = {}
+        self._held: defaultdict[int, _Round] = defaultdict(_Round)
+        """The next round for each length of hold. Results that are needed soon neither release a burst's nor wait
+        behind them.
+        """
+        self._released: defaultdict[int, list[Success]] = defaultdict(list)
+        """The results that wait for the end of the previous round, by the same key."""
         self._is_sending = False
         self._released_s = -inf
         self._batch_s = inf
         """The time of the batch that the newly held results wait for."""
-        self._limit_s = inf
-        """The earliest limit of a group."""
-        self._waiting: dict[Lane, FairQueue[tuple[str, bool], _Item | _Held]] = {
+        self._waiting: dict[Lane, FairQueue[str | int, _Item | Success]] = {
             lane: FairQueue() for lane in (Lane.URGENT, Lane.WORK)
         }
-        """Reports by team and by whether they were held, so that others do not wait for their team's burst."""
+        """The reports of each team, and the current rounds. All of these take turns."""
         self._in_flight = dict.fromkeys(self._waiting, 0)
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_scheduled = False
@@ -113,59 +109,47 @@ class Reporter:
 
     def _push(self, lane: Lane, team: str, report: Report, on_response: OnResponse) -> None:
         # Encode now, so that an error fails only this attempt.
-        self._waiting[lane].push((team, False), (report, encode_command(report), on_response))
+        self._waiting[lane].push(team, (report, encode_command(report), on_response))
         self._length += 1
         self._schedule()
 
-    def hold(self, result: Success, on_response: OnResponse, team: str, now_s: float, until_ms: int) -> None:
-        """Like `report`, but keep the result for `release`, at most until the wall time `until_ms`.
+    def hold(self, result: Success, now_s: float, hold_ms: int) -> None:
+        """Like `report`, but keep the result for `release`, at most until `hold_ms` after its run's release time.
 
-        `now_s` is the monotonic time at which the attempt finished.
+        A later result waits for the next batch, unless `hold_ms` is 0. `now_s` is the monotonic time of its end.
         """
+        finished_ms = result.finished_ms
+        until_ms = max(result.claim.release_ms + hold_ms, finished_ms + BATCH_EVERY_MS) if hold_ms else finished_ms
         until_ms -= (until_ms - BATCH_OFFSET_MS) % BATCH_EVERY_MS
-        group = self._groups.get(until_ms)
-        if group is None:
-            group = self._groups[until_ms] = _Group(now_s + (until_ms - result.finished_ms) / 1000)
-            self._limit_s = min(self._limit_s, group.until_s)
+        held = self._held[-(-hold_ms // BATCH_EVERY_MS)]
+        held.until_s = min(held.until_s, now_s + (until_ms - finished_ms) / 1000)
+        held.results.append(result)
+        self._length += 1
         if self._batch_s == inf:
             is_alone = now_s >= self._released_s + BATCH_EVERY_MS / 1000
-            self._batch_s = now_s if is_alone else now_s + until_next_batch_s(result.finished_ms)
-        group.held.append(_Held(result, on_response, team))
-        self._length += 1
+            self._batch_s = now_s if is_alone else now_s + until_next_batch_s(finished_ms)
 
     def release(self, now_s: float, is_sending: bool) -> None:
         """Propose the held results whose batch has come; while the node `is_sending`, only those at their limit."""
-        if self._is_sending and not is_sending:
-            self._schedule()
         self._is_sending = is_sending
-        if self._groups and (next_s := self.next_release_s()) is not None and now_s >= next_s:
+        if (next_s := self.next_release_s()) is not None and now_s >= next_s:
             self._released_s = now_s
-            self._release(now_s)
+            self._release(now_s if is_sending else inf)
 
     def next_release_s(self) -> float | None:
         """Return when `release` is next needed, unless `is_sending` changes first, or None if nothing is held."""
-        if not self._groups:
+        if not self._held:
             return None
-        next_s = self._limit_s if self._is_sending else min(self._limit_s, self._batch_s)
+        limit_s = min([held.until_s for held in self._held.values()])
+        next_s = limit_s if self._is_sending else min(limit_s, self._batch_s)
         return max(next_s, self._released_s + BATCH_GAP_MS / 1000)
 
-    def _release(self, now_s: float) -> None:
-        for until_ms, group in list(self._groups.items()):
-            is_due = now_s >= group.until_s
-            if group.held and (is_due or not self._is_sending):
-                # In this order, the results of one log entry change neighbouring rows, and so few pages.
-                group.released[:0] = sorted(group.held, key=_run_id, reverse=True)
-                group.held.clear()
-            if is_due:
-                for one in reversed(self._groups.pop(until_ms).released):
-                    self._waiting[Lane.WORK].push((one.team, one.result.finished_ms < until_ms), one)
-        if not self._is_sending:
+    def _release(self, by_s: float) -> None:
+        for key in [key for key, held in self._held.items() if held.until_s <= by_s]:
+            self._released[key] += self._held.pop(key).results
+        if not self._held:
             self._batch_s = inf
-        self._update_limit()
         self._schedule()
-
-    def _update_limit(self) -> None:
-        self._limit_s = min([group.until_s for group in self._groups.values()], default=inf)
 
     def _schedule(self) -> None:
         """Propose in the next iteration of the event loop, so that the reports of this one share a batch."""
@@ -177,41 +161,34 @@ class Reporter:
         self._is_scheduled = False
         # One batch more than the log sends, so that a full one is ready when it has room.
         limit = (self._log.load.batches() + 1) * BATCH_REPORTS
+        self._start_rounds()
         for lane, queue in self._waiting.items():
             while queue and self._in_flight[lane] + min(len(queue), BATCH_REPORTS) <= limit:
                 self._propose(queue.take(BATCH_REPORTS), lane)
-        while (
-            not self._is_sending
-            and self._in_flight[Lane.WORK] < HELD_IN_FLIGHT_MAX
-            and (taken := self._take_released())
-        ):
-            self._propose(taken, Lane.WORK)
+                self._start_rounds()
 
-    def _take_released(self) -> list[_Held]:
-        """Remove a batch of released results, earliest limit first."""
-        taken: list[_Held] = []
-        for until_ms, group in sorted(self._groups.items()):
-            if not (room := BATCH_REPORTS - len(taken)):
-                break
-            taken += reversed(group.released[-room:])
-            del group.released[-room:]
-            if not group.released and not group.held:
-                del self._groups[until_ms]
-        self._update_limit()
-        return taken
+    def _start_rounds(self) -> None:
+        """Queue the released results, once the rest of their previous round no longer fills a batch."""
+        queue = self._waiting[Lane.WORK]
+        for key in [key for key in self._released if len(queue.flows.get(key, ())) < BATCH_REPORTS]:
+            queue.extend(key, sorted(self._released.pop(key), key=_run_id))
 
-    def _propose(self, taken: Sequence[_Item | _Held], lane: Lane) -> None:
+    def _propose(self, taken: Sequence[_Item | Success], lane: Lane) -> None:
         def on_done(task: asyncio.Task[None]) -> None:
             self._tasks.discard(task)
             self._in_flight[lane] -= len(items)
             self._length -= len(items)
             self._propose_waiting()
 
-        items = [one.item() if isinstance(one, _Held) else one for one in taken]
+        items = [self._item_of(one) if isinstance(one, Success) else one for one in taken]
         self._in_flight[lane] += len(items)
         task = asyncio.create_task(self._report(items, lane))
         self._tasks.add(task)
         task.add_done_callback(on_done)
+
+    def _item_of(self, result: Success) -> _Item:
+        report = result.build()
+        return report, encode_command(report), self._on_held_response
 
     async def wait_idle(self, timeout_s: float) -> bool:
         """Wait until every report has a response. Return False on timeout."""
@@ -230,7 +207,8 @@ class Reporter:
 
     def stop(self) -> None:
         """Abandon the outstanding reports. Their runs are requeued when the session ends."""
-        self._groups.clear()
+        self._held.clear()
+        self._released.clear()
         for queue in self._waiting.values():
             queue.clear()
         self._length = sum(self._in_flight.values())

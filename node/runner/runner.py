@@ -16,7 +16,6 @@ from executor.base.watchdog import Stall
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
-from node.base.proposals import BATCH_EVERY_MS
 from node.base.right_of_way import RightOfWay
 from node.base.tasks import Wakeup
 from node.runner.assignment import AttemptBuilder, Callbacks, ClaimedAttempt
@@ -58,7 +57,7 @@ from node.session.lease_client import BaseSessionClient
 from node.telemetry.metrics import AttemptMetrics
 from raftlog.base.interface import Proposer
 from statemachine.model.job_spec import TIMEOUT_S_MAX
-from statemachine.model.limits import DETAIL_LENGTH_MAX, STALL_MIN_MS
+from statemachine.model.limits import DETAIL_LENGTH_MAX
 from statemachine.model.records import Job, Session, SkipReason, Team, has_concurrency_limit
 from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, ReportStall, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
@@ -82,8 +81,10 @@ FLUSH_REPORTS_S = 1.0
 """Time for which pending reports delay a new session. Longer than the reporter's retry interval."""
 BURST_STARTS = 256
 """A node is sending a burst while it starts this many attempts a second and as many wait. It then holds results."""
-BURST_HOLD_MS = 30_000
-"""Time after a run's release until which a burst may hold its result. The attempt runs again if this node dies."""
+BURST_HOLD_MS = 5_000
+"""Time after a run's release until which a burst may hold its result. The attempt runs again if this node dies.
+It is half of the least time after which a run counts as late.
+"""
 TICK_GAP_DIVISOR = 4
 """A result is held for at most this fraction of the time to its job's next tick, which may have to wait for it."""
 OVERLAP_GAP_MIN_MS = 60_000
@@ -126,10 +127,8 @@ class Runner:
         self._burst_until_s = float("-inf")
         self._in_burst = False
         self._right_of_way = right_of_way or RightOfWay(clock.monotonic)
-        self._on_held_response = self._on_response
-        """Bound once, so that held results add no objects for the garbage collector to traverse."""
         self.leases = AttemptLeases(config, executors)
-        self._reporter = Reporter(log, timeout_s=config.propose_timeout_s)
+        self._reporter = Reporter(log, self._on_response, timeout_s=config.propose_timeout_s)
         http_slots = {"http": config.connections_max} if config.connections_max < config.slots else {}
         self.attempts = Attempts(
             slots=config.slots,
@@ -551,11 +550,8 @@ class Runner:
         if is_plain_success and self._may_hold_result(attempt):
             if log.is_open:
                 log.close()  # It may be large.
-            success, on_held = Success(claim, outcome.status, started_ms, finished_ms, log), self._on_held_response
-            limit_ms = max(claim.release_ms + _burst_hold_ms(attempt), finished_ms + BATCH_EVERY_MS)
-            # A user, a backfill or a queue may be waiting for a run that was not claimed ahead.
-            until_ms = finished_ms if attempt.arrived_due else limit_ms
-            self._reporter.hold(success, on_held, claim.team, self._clock.monotonic(), until_ms)
+            success = Success(claim, outcome.status, started_ms, finished_ms, log)
+            self._reporter.hold(success, self._clock.monotonic(), _burst_hold_ms(attempt))
         else:
             report = report_of(
                 attempt,
@@ -675,11 +671,11 @@ def _has_ended(incarnation: int, session: Session) -> bool:
 
 def _burst_hold_ms(attempt: ClaimedAttempt) -> int:
     """Return the time after a run's release until which a burst may hold its result."""
+    if attempt.arrived_due:  # A user, a backfill or a queue may be waiting for a run that was not claimed ahead.
+        return 0
     hold_ms = min(BURST_HOLD_MS, attempt.tick_gap_ms() // TICK_GAP_DIVISOR)
-    if (notify := attempt.notify) is None:
+    if (notify := attempt.notify) is None or notify.overdue_s is None:
         return hold_ms
-    # Until its result commits, the run counts as not started. Half of the time to an alert is left for the commit.
-    alert_ms = max(notify.late_s * 1000, STALL_MIN_MS)
-    if notify.overdue_s is not None:
-        alert_ms = min(alert_ms, attempt.claim.due_ms + notify.overdue_s * 1000 - attempt.claim.release_ms)
-    return min(hold_ms, int(alert_ms) // 2)
+    # Half of the time to the alert is left for the commit.
+    alert_ms = attempt.claim.due_ms + int(notify.overdue_s * 1000) - attempt.claim.release_ms
+    return min(hold_ms, max(alert_ms, 0) // 2)

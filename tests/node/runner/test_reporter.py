@@ -2,19 +2,19 @@
 
 import asyncio
 from collections.abc import Iterator
-from functools import partial
-from types import SimpleNamespace
 
 import pytest
 
 from node.runner import reporter as module
+from node.runner.buffered_log import BufferedLog
+from node.runner.outcomes import Success
 from node.runner.reporter import Report, Reporter
 from raftlog.base.errors import LogClosed, LogError, OutcomeUnknown
 from raftlog.base.interface import Lane, Proposer
 from raftlog.base.load import Load
 from statemachine.protocol.codec import decode_command, encode_reply
-from statemachine.protocol.commands import AnyReply, PlainReply, Start, Withdraw
-from tests.support.node.runner import settle
+from statemachine.protocol.commands import AnyReply, Finish, PlainReply, Start, Withdraw
+from tests.support.node.runner import RecordingSink, claim, settle
 
 OK = encode_reply(PlainReply())
 
@@ -37,7 +37,7 @@ class Log(Proposer):
         self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
     ) -> bytes:
         decoded = decode_command(command)
-        assert isinstance(decoded, Withdraw | Start)
+        assert isinstance(decoded, Finish | Withdraw | Start)
         self.lanes[decoded.run_id] = lane
         self.proposed.append(decoded.run_id)
         self.in_flight += 1
@@ -62,7 +62,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def reporter_of(log: Log) -> Reporter:
-    return Reporter(log, timeout_s=1.0)
+    return Reporter(log, lambda *_: None, timeout_s=1.0)
 
 
 async def test_report_is_retried_until_it_gets_a_response() -> None:
@@ -111,12 +111,12 @@ async def test_stop_abandons_outstanding_reports() -> None:
     assert await one.wait_idle(5.0)
 
 
-def hold(reporter: Reporter, team: str, now_s: float, count: int = 1, until_s: float = 40.0) -> None:
-    """Hold results that ended at `now_s`, with run ids in descending order."""
-    for number in reversed(range(count)):
-        claim = SimpleNamespace(run_id=f"{team}{number:03}")
-        result = SimpleNamespace(build=partial(report, claim.run_id), claim=claim, finished_ms=round(now_s * 1000))
-        reporter.hold(result, lambda *_: None, team, now_s, round(until_s * 1000))
+def hold(reporter: Reporter, prefix: str, now_s: float, numbers=(0,), hold_ms: int = 5000) -> None:
+    """Hold results of runs that were released at 10 s and ended at `now_s`, with run ids in descending order."""
+    for number in reversed(numbers):
+        finished_ms, one = round(now_s * 1000), claim(f"{prefix}{number:04}", release_ms=10_000, team=f"t{number % 7}")
+        result = Success(one, 200, finished_ms, finished_ms, BufferedLog(RecordingSink(), one))
+        reporter.hold(result, now_s, hold_ms)
 
 
 async def test_a_result_waits_for_the_next_batch_unless_it_is_alone() -> None:
@@ -133,54 +133,46 @@ async def test_a_result_waits_for_the_next_batch_unless_it_is_alone() -> None:
 async def test_results_are_held_while_the_node_sends_but_not_past_their_limit() -> None:
     log = Log()
     reporter = reporter_of(log)
-    hold(reporter, "b", 10.0, 200, until_s=20.0)
-    hold(reporter, "a", 10.0, until_s=10.0)
-    hold(reporter, "c", 11.0, until_s=21.0)
-    for now_s, proposed, next_s in ((11.0, 1, 19.875), (19.8, 1, 19.875), (19.9, 201, 20.875)):
+    hold(reporter, "c", 10.0, range(200))
+    hold(reporter, "a", 10.0, hold_ms=0)
+    hold(reporter, "b", 11.0, hold_ms=2500)
+    for now_s, proposed, next_s in ((11.0, 1, 12.375), (12.4, 2, 14.875), (14.8, 2, 14.875), (14.9, 202, None)):
         reporter.release(now_s, True)
         await settle()
         assert (len(log.proposed), reporter.next_release_s()) == (proposed, next_s)
     assert log.proposed == sorted(log.proposed)
-    assert await reporter.wait_idle(5.0)
-    assert len(log.proposed) == 202
 
 
-async def test_released_results_wait_again_when_sending_resumes() -> None:
+async def test_results_that_end_behind_a_slow_log_form_one_round_in_order_of_run_id() -> None:
     log = Log()
+    log.load = Load(commit_s=1)
     log.gate.clear()
     reporter = reporter_of(log)
-    hold(reporter, "a", 10.0, 600)
-    for is_sending, proposed in ((False, 512), (True, 512), (False, 600)):
-        reporter.release(11.0, is_sending)
+    hold(reporter, "b", 20.0, range(1000))
+    for step in range(10):
+        reporter.release(21.0 + step, True)
         await settle()
-        assert len(log.proposed) == proposed
-        log.gate.set()
-
-
-async def test_a_report_does_not_wait_behind_results_at_their_limit() -> None:
-    log = Log()
-    reporter = reporter_of(log)
-    hold(reporter, "a", 10.0, 5, until_s=11.0)
-    hold(reporter, "a", 11.2, until_s=11.2)
-    reporter.release(11.2, True)
-    reporter.report(report("failure"), lambda *_: None, "a")
-    assert await reporter.wait_idle(5.0)
-    assert log.proposed[:4] == ["a000", "a000", "a001", "failure"]
-
-
-async def test_few_results_of_a_burst_are_in_flight_and_other_reports_pass_them() -> None:
-    log = Log()
-    log.gate.clear()
-    reporter = reporter_of(log)
-    hold(reporter, "a", 10.0, 999, until_s=40.0)
-    reporter.release(11.0, False)
-    await settle()
-    reporter.report(report("failure"), lambda *_: None, "a")
-    await settle()
-    assert log.proposed[module.HELD_IN_FLIGHT_MAX :] == ["failure"]
+        hold(reporter, "a", 21.0 + step, range(step, 1000, 10))
     log.gate.set()
     assert await reporter.wait_idle(5.0)
-    assert len(log.proposed) == 1000
+    assert log.proposed == [f"{prefix}{number:04}" for prefix in "ba" for number in range(1000)]
+
+
+async def test_reports_and_results_that_are_needed_soon_do_not_wait_behind_a_round() -> None:
+    log = Log()
+    log.load = Load(commit_s=1)
+    log.gate.clear()
+    reporter = reporter_of(log)
+    hold(reporter, "a", 10.0, range(2000))
+    reporter.release(15.0, True)
+    await settle()
+    sent = len(log.proposed)
+    reporter.report(report("failure"), lambda *_: None, "t0")
+    hold(reporter, "manual", 15.0, hold_ms=0)
+    reporter.release(15.1, True)
+    log.gate.set()
+    assert await reporter.wait_idle(5.0)
+    assert {"failure", "manual0000"} < set(log.proposed[sent : sent + 3])
 
 
 async def test_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:

@@ -119,13 +119,12 @@ def test_a_backup_that_is_short_of_time_does_not_wait(cluster: MemoryCluster, mo
     assert cluster.call(back_up) < DUE_S + 2
 
 
-def test_results_are_held_for_a_limited_time(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(runner, "BURST_HOLD_MS", 2000)
-    create(cluster, 60)  # 4 s of calls for each node
-    run_until(cluster, DUE_S + 1.85)
-    assert len(cluster.attempts) == 30 and succeeded(cluster) == 0
-    cluster.run(0.85)  # to the batch after the twelfth call
-    assert succeeded(cluster) >= 36
+def test_results_are_held_for_five_seconds_at_most(cluster: MemoryCluster) -> None:
+    create(cluster, 45, url="http://target/400")  # 6 s of calls for each node
+    run_until(cluster, DUE_S + 4.85)
+    assert succeeded(cluster) == 0
+    cluster.run(0.15)
+    assert succeeded(cluster) == 36
 
 
 def test_a_result_is_held_for_a_quarter_of_the_time_to_the_next_tick(cluster: MemoryCluster) -> None:
@@ -139,12 +138,9 @@ def test_a_result_is_held_for_a_quarter_of_the_time_to_the_next_tick(cluster: Me
     assert succeeded(cluster) == 1
 
 
-@pytest.mark.parametrize(("settings", "held_s"), [({"late_s": 1}, 5), ({"on": ("overdue",), "overdue_s": 4}, 2)])
-def test_a_result_is_held_for_half_of_the_time_to_an_alert(
-    cluster: MemoryCluster, settings: dict[str, Any], held_s: int
-) -> None:
-    create(cluster, 45, url="http://target/400", notify=Notify(url="http://receiver/", **settings))  # for 6 s
-    run_until(cluster, DUE_S + held_s - 0.15)
+def test_a_result_is_held_for_half_of_the_time_to_an_alert(cluster: MemoryCluster) -> None:
+    create(cluster, 45, url="http://target/400", notify=Notify(url="http://receiver/", on=("overdue",), overdue_s=4))
+    run_until(cluster, DUE_S + 1.85)
     assert succeeded(cluster) == 0
     cluster.run(0.4)
     assert succeeded(cluster) > 0

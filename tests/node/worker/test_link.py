@@ -290,7 +290,7 @@ def test_refused_report_backs_off_until_it_is_flushed(scenario: Scenario, monkey
     async def report() -> None:
         reporter.report(Withdraw(now_ms=1, run_id="gone", token=1, reason=None), lambda *_: None)
 
-    reporter = Reporter(RemoteLog(scenario.worker.link), timeout_s=5)
+    reporter = Reporter(RemoteLog(scenario.worker.link), lambda *_: None, timeout_s=5)
     with monkeypatch.context() as patch:
         patch.setitem(IN_FLIGHT_MAX, "report", 0)
         scenario.spawn(report())
