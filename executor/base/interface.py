@@ -71,7 +71,7 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     secret_values: tuple[str, ...] = ()
     """The secrets in `target`. A DurableExecutor masks them itself, because they may change before `attach`."""
     prepared: Any = None
-    """The result of `PreparingExecutor.prepare` for `target` and `args`, if it was called."""
+    """The `Prepared` value for `target` and `args`, if there is one."""
     remote: Remote | None = None
 
     def __repr__(self) -> str:
@@ -154,21 +154,29 @@ class Executor(Protocol):
         ...
 
 
+class Prepared(Protocol):
+    """An executor's work for a target. It may hold secrets, and must not show them in its repr."""
+
+    def varied(self, path: str, args: bytes) -> Prepared:
+        """Return the same for other args, which are null only if the prepared ones were.
+
+        `path` is "", or a path and query that follow the target's URL and need no escaping. The URL then has none.
+        """
+        ...
+
+
 @runtime_checkable
 class PreparingExecutor(Executor, Protocol):
-    """An executor that can do part of its work once per job, before the job is due."""
+    """An executor that can do part of its work once for many jobs, before they are due."""
 
-    def prepare(self, target: Mapping[str, Any], args: bytes) -> object:
-        """Return a value for `Assignment.prepared`, about the size of the inputs. Does no I/O and never raises.
-
-        `target` has its secrets filled in, so the value must not show them in its repr.
-        """
+    def prepare(self, target: Mapping[str, Any], args: bytes) -> Prepared | None:
+        """Return a value of about the size of `target`, which has its secrets. Does no I/O and never raises."""
         ...
 
     def warm_up(self, calls: Sequence[tuple[str, object, bool]], in_s: float) -> None:
         """Get ready for attempts that start in `in_s` seconds. Never blocks or raises.
 
-        `calls` has the team, the result of `prepare` and `tolerates_loss` for those that can run at once. Some may
+        `calls` has the team, the `Prepared` value and `tolerates_loss` for those that can run at once. Some may
         never start. The call is repeated with the whole list if further attempts join them.
         """
         ...

@@ -93,4 +93,4 @@ def _drops_body(status: int, method: str) -> bool:
 def _without_body(call: HttpCall) -> HttpCall:
     headers = CIMultiDict((name, value) for name, value in call.headers.items() if name.lower() not in _BODY_HEADERS)
     method = "HEAD" if call.method == "HEAD" else "GET"
-    return replace(call, method=method, headers=headers, body=None, is_body_secret=False)
+    return replace(call, method=method, headers=headers, body=None, is_body_args=False, is_body_secret=False)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 from multidict import CIMultiDict
 from yarl import URL
 
@@ -44,12 +45,16 @@ _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
 
 class PreparedCall(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The part of a request that all runs of a job share, encoded. It is small, because a node caches one per job."""
+    """The part of a request that all runs of a job share. It is small, because each claim of a burst has one."""
 
     endpoint: Endpoint
-    head: bytes
-    """The request line and the job's headers."""
-    body: bytes
+    method: str
+    path: str
+    """With the query."""
+    headers: bytes
+    """Host and the job's headers, encoded."""
+    body: bytes | None
+    is_body_args: bool
     traceparent: str | None
     """The job's own header, which an attempt's trace replaces."""
     success: frozenset[int]
@@ -61,9 +66,14 @@ class PreparedCall(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     def __repr__(self) -> str:
         return f"<PreparedCall to {self.endpoint.host}>"  # the other fields may hold secrets
 
+    def varied(self, path: str, args: bytes) -> PreparedCall:
+        return replace(self, path=path or self.path, body=args if self.is_body_args else self.body)
+
     def encode(self, assignment: Assignment, unix_s: float) -> bytes:
         """Return the request of an attempt, signed with the given Unix time in seconds if the job has a secret."""
+        body = self.body or b""
         lines = (
+            f"{_content_length(self.body)}"
             f"Horae-Run-Id: {assignment.run_id}\r\n"
             f"Horae-Job-Id: {assignment.job_id}\r\n"
             f"Horae-Attempt: {assignment.attempt}\r\n"
@@ -83,11 +93,11 @@ class PreparedCall(msgspec.Struct, frozen=True, kw_only=True, gc=False):
             lines += f"Horae-Completion-Token: {token}\r\n"
         if self.signing_key is not None:
             key = self.signing_key
-            headers = signature_headers(key, message_id=assignment.run_id, timestamp_s=int(unix_s), body=self.body)
+            headers = signature_headers(key, message_id=assignment.run_id, timestamp_s=int(unix_s), body=body)
             values = (assignment.run_id, assignment.attempt, assignment.due_at, assignment.fence_token)
             signature = attempt_signature(key, headers["webhook-signature"], (*values, callbacks, token))
             lines += f"{_header_lines(headers)}Horae-Signature: {signature}\r\n"
-        return b"".join((self.head, lines.encode(), b"\r\n", self.body))
+        return b"".join((_request_line(self.method, self.path), self.headers, lines.encode(), b"\r\n", body))
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -101,6 +111,7 @@ class HttpCall:
     private: frozenset[str]
     """Lowercase names of the headers that must not be sent to another host."""
     body: bytes | None = field(repr=False)
+    is_body_args: bool
     is_body_secret: bool
     """True if the body and its Content-Type must not be sent to another host."""
     needs_credential: bool
@@ -120,8 +131,11 @@ class HttpCall:
         traceparent = headers.pop("traceparent", None)
         return PreparedCall(
             endpoint=endpoint_of(self.url, self.verify_tls, self.tls),
-            head=encode_head(self.method, self.url, headers, self.body),
-            body=self.body or b"",
+            method=self.method,
+            path=self.url.raw_path_qs,
+            headers=_encode_headers(self.url, headers),
+            body=self.body,
+            is_body_args=self.is_body_args,
             traceparent=traceparent,
             success=self.success,
             success_text=self.success_text,
@@ -148,6 +162,7 @@ def build_call(target: Mapping[str, Any], args: bytes) -> HttpCall:
         headers=headers,
         private=(frozenset(map(str.lower, own)) | PRIVATE_HEADERS) - {"content-type"} if own else PRIVATE_HEADERS,
         body=body,
+        is_body_args=body is not None and target.get("body") is None,
         is_body_secret=bool(target.get(BODY_IS_SECRET, False)),
         needs_credential=needs_credential(target),
         success=parse_codes(target.get("success_codes", "2xx")),
@@ -173,9 +188,20 @@ def build_webhook(url: str, body: bytes, own: Mapping[str, str]) -> tuple[URL, b
 
 def encode_head(method: str, url: URL, headers: CIMultiDict[str], body: bytes | None) -> bytes:
     """Encode the request line, Host, Content-Length and `headers`, which must have passed `header_error`."""
+    return _request_line(method, url.raw_path_qs) + _encode_headers(url, headers) + _content_length(body).encode()
+
+
+def _request_line(method: str, path: str) -> bytes:
+    return f"{method} {path} HTTP/1.1\r\n".encode()
+
+
+def _encode_headers(url: URL, headers: CIMultiDict[str]) -> bytes:
     host = "" if "Host" in headers else f"Host: {url.host_port_subcomponent}\r\n"
-    length = "" if body is None else f"Content-Length: {len(body)}\r\n"
-    return f"{method} {url.raw_path_qs} HTTP/1.1\r\n{host}{_header_lines(headers)}{length}".encode()
+    return f"{host}{_header_lines(headers)}".encode()
+
+
+def _content_length(body: bytes | None) -> str:
+    return "" if body is None else f"Content-Length: {len(body)}\r\n"
 
 
 def _header_lines(headers: Mapping[str, str]) -> str:

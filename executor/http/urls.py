@@ -28,6 +28,8 @@ _PARTS = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*+:)?(//[^/?#]*+)?([^?#]*+)([^#]*+)
 """The scheme, authority, path and query of a URL or relative reference, with their delimiters (RFC 3986, B)."""
 _NOT_ALLOWED = re.compile(r"(?:[^\w.~!$&'()*+,;=:@/?%-]|%(?![0-9A-Fa-f]{2}))++", re.ASCII)
 """Characters that RFC 3986 does not allow in a path or query."""
+_LITERAL_PATH = re.compile(r"(https?://[\w.:-]++)((?:/(?:[\w.~!&'()*+,;=:@/?-]++|%[0-9A-Fa-f]{2})*+)?)", re.ASCII)
+"""An origin, and a path and query of allowed characters other than the `$` of a reference."""
 ENDPOINTS_SHARED_MAX = 1024
 
 
@@ -79,6 +81,12 @@ def parse_url(text: str) -> URL:
     if not _HOST.fullmatch(str(url.raw_host)) and not (":" in str(url.raw_host) and literal_address(str(url.raw_host))):
         raise InvalidUrl("has an invalid host name; each label must have 1 to 63 characters")
     return url
+
+
+def split_literal_path(text: str) -> tuple[str, str]:
+    """Return a URL's origin and its path with the query, if those are sent as written. Otherwise return it and ""."""
+    found = _LITERAL_PATH.fullmatch(text)
+    return (text, "") if found is None else (found[1], found[2])
 
 
 def _check_host_length(text: str) -> None:

@@ -1,19 +1,13 @@
 """Combine a claim with its job definition to build the assignment for an executor."""
 
-import sys
-from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
-from dataclasses import dataclass, field
-from itertools import islice
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 import msgspec
 from msgspec.structs import replace
 
-from executor.base import watchdog
-from executor.base.credentials import credentials_in
-from executor.base.interface import Assignment, Executor, PreparingExecutor, Remote
+from executor.base.interface import Assignment, Executor, Prepared, Remote
 from executor.base.run_values import RunValues
 from node.base.access_keys import completion_token
 from node.base.clock import rfc3339
@@ -21,63 +15,55 @@ from node.base.config import NodeConfig
 from node.cron.schedule import InvalidSchedule
 from node.policy.timeline import schedule_of
 from node.runner.concurrency_limit import ConcurrencyLimit
-from node.runner.target_secrets import CachedSecrets, ResolvedTarget, SecretMissing
+from node.runner.shared_targets import SharedTargets
+from node.runner.target_secrets import CachedSecrets, ResolvedTarget
 from node.runner.timers import ClaimKey
 from node.runner.view import RunnerView
 from statemachine.model.job_spec import Notify, concurrency_limit
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job, RunKind
 from statemachine.model.targets import CALL_TYPES
-from statemachine.protocol.codec import encode
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import parse_run_id, run_id_of
 
 TIMEOUT_S_MIN = 0.001
 """Timeout of an attempt whose run deadline has already passed."""
-DEFINITION_BYTES_MAX = 128 * 1024 * 1024
-"""Memory of the cached definitions: about 45,000 plain callbacks."""
-DEFINITION_OVERHEAD_BYTES = 2_400
+OVERHEAD_BYTES = 2_400
 """Memory of the Python objects of a definition and an attempt, without their texts."""
-SECRET_OVERHEAD_BYTES = 400
-DEFINITION_KEPT_MS = 90_000
-"""Time for which an unused definition, and so its secrets, stays in memory. Enough for a job that runs every minute."""
-EXPIRED_MAX = 4_096
-"""Definitions that are dropped at once: about 10 ms of work."""
 
 FlowKey = tuple[str, str, str | None]
 """A team, a target type and a destination."""
 
-_pack = msgspec.msgpack.encode
+_pack = msgspec.msgpack.Encoder().encode
 
 
-@dataclass(kw_only=True, slots=True)
-class Definition:
-    """One version of a job, with its target converted to builtin types."""
+class Definition(msgspec.Struct, kw_only=True, gc=False):
+    """The version of a job that one claim runs, with its target converted to builtin types."""
 
     job: Job
-    target: Mapping[str, Any] = field(repr=False)
+    target: Mapping[str, Any]
     needs_secrets: bool = True
     """False if the target is known to have no credentials, secret references or run values."""
     run_values: RunValues | None = None
-    """Set if the target has run values. Such a definition belongs to one claim, and is not cached."""
+    """Set if the target has run values."""
     resolved: ResolvedTarget | None = None
     """The target with the secrets as they were when it was read. Check that they are current before using it."""
-    prepared: object = field(default=None, repr=False)
-    """The executor's work for the job's own args and for `resolved`, if any (`PreparingExecutor`)."""
+    prepared: Prepared | None = None
+    """The executor's work for the job's own args and for `resolved`, if any."""
     size_bytes: int = 0
     """Estimated memory."""
-    used_ms: int = 0
-    """The release time of its latest claim."""
     destination: str | None = None
     """The host and port of a target type that makes calls."""
+
+    def __repr__(self) -> str:
+        return f"<Definition of {self.job.job_id}>"  # The target may hold a secret.
 
     @property
     def kind(self) -> str:
         return str(self.target["type"])
 
 
-@dataclass(kw_only=True, slots=True)  # not frozen, which would triple the cost of creating one
-class ClaimedAttempt:
+class ClaimedAttempt(msgspec.Struct, kw_only=True, eq=False, gc=False):
     """A claim together with everything needed to start its attempt."""
 
     claim: RunClaimed
@@ -97,18 +83,19 @@ class ClaimedAttempt:
     """Fraction by which the lease is shortened, in case this node's clock runs slower than the leader's."""
     remote: Remote | None = None
     """Set before the start of an attempt that a RemoteExecutor runs."""
-    notify: Notify | None = field(default=None, repr=False)
+    notify: Notify | None = None
     """The job's notification settings, or its team's if it has none."""
     limit: ConcurrencyLimit | None = None
     """The limit of its destination, once it is due."""
-    key: ClaimKey = field(init=False)
-    team: str = field(init=False)
-    kind: str = field(init=False)
-    flow: FlowKey = field(init=False)
-    start_by_ms: int | None = field(init=False)
+    # The remaining fields are derived from the claim and the definition.
+    key: ClaimKey = ClaimKey("", 0)
+    team: str = ""
+    kind: str = ""
+    flow: FlowKey = ("", "", None)
+    start_by_ms: int | None = None
     """The start deadline or the end of the group's start window, whichever is first."""
     _tick_gap_ms: int | None = None
-    _template: Assignment | None = field(default=None, init=False)
+    _template: Assignment | None = None
 
     def __post_init__(self) -> None:
         self.key = ClaimKey(self.claim.run_id, self.claim.token)
@@ -118,6 +105,9 @@ class ClaimedAttempt:
         self.start_by_ms = self.claim.start_by_ms
         if (turn := self.claim.turn) is not None and turn.until_ms is not None:
             self.start_by_ms = min(turn.until_ms, self.start_by_ms or turn.until_ms)
+
+    def __repr__(self) -> str:
+        return f"<ClaimedAttempt {self.claim.run_id} attempt {self.claim.attempt}>"  # Several fields are secret.
 
     @property
     def log_fields(self) -> dict[str, object]:
@@ -218,7 +208,7 @@ def with_other_members(api_url: str, addresses: Iterable[str]) -> tuple[str, ...
 
 
 class AttemptBuilder:
-    """Builder of attempts from claims. Caches job definitions for as long as they are in use."""
+    """Builder of attempts from claims."""
 
     def __init__(
         self,
@@ -228,22 +218,19 @@ class AttemptBuilder:
         executors: Mapping[str, Executor] | None = None,
         drift_fraction: float = 0.0,
     ) -> None:
-        self._preparing = {kind: one for kind, one in (executors or {}).items() if isinstance(one, PreparingExecutor)}
+        self.targets = SharedTargets(secrets, executors or {})
         self._drift_fraction = drift_fraction
         self._callbacks = callbacks
-        self._secrets = secrets
-        self._definitions: OrderedDict[tuple[str, int], Definition] = OrderedDict()
-        self._cached_bytes = 0
 
     def build(self, view: RunnerView, claim: RunClaimed) -> ClaimedAttempt | None:
         """Return the attempt for a claim, or None if its job version is no longer stored."""
-        definition = self._definition(view, claim)
-        if definition is None:
+        job = view.job_version(claim.job_id, claim.job_version)
+        if job is None:
             return None
-        definition.used_ms = claim.release_ms
-        if definition.job.target.survives_restart and not claim.commit_start:  # The run's target type has changed.
+        definition = self._define(job, claim)
+        if job.target.survives_restart and not claim.commit_start:  # The run's target type has changed.
             claim = replace(claim, commit_start=True)
-        args = _args_override(view, claim) or definition.job.args
+        args = _args_override(view, claim) or job.args
         return ClaimedAttempt(
             claim=claim,
             definition=definition,
@@ -263,67 +250,24 @@ class AttemptBuilder:
         """Return a completion token for HTTP targets, the only type that can complete asynchronously."""
         return self._callbacks.completion_token(claim.run_id, claim.token) if definition.kind == "http" else None
 
-    def expire(self, now_ms: int) -> None:
-        """Drop some of the definitions that have not been used for DEFINITION_KEPT_MS."""
-        for key, definition in list(islice(self._definitions.items(), EXPIRED_MAX)):
-            if definition.used_ms <= now_ms - DEFINITION_KEPT_MS:
-                self._cached_bytes -= self._definitions.pop(key).size_bytes
-
-    def _definition(self, view: RunnerView, claim: RunClaimed) -> Definition | None:
-        job_id, version = claim.job_id, claim.job_version
-        cached = self._definitions.get((job_id, version))
-        if cached is not None and self._is_current(cached):
-            self._definitions.move_to_end((job_id, version))
-            return cached
-        # A worker that got a job still sealed may since have got it from a member that has the key.
-        job = view.job_version(job_id, version) if cached is None or cached.job.sealed else cached.job
-        if job is None:
-            return None
-        if job.has_run_values:
-            return self._define(job, claim.run_id, _run_values(claim))
-        definition = self._define(job, claim.run_id)
-        self._keep(definition)
-        return definition
-
-    def _keep(self, definition: Definition) -> None:
-        """Cache a definition if there is room. Evicting would leave no hit if a few more jobs take turns than fit."""
-        key = definition.job.job_id, definition.job.version
-        if (outdated := self._definitions.pop(key, None)) is not None:
-            self._cached_bytes -= outdated.size_bytes
-        if self._cached_bytes + definition.size_bytes <= DEFINITION_BYTES_MAX:
-            self._definitions[key] = definition
-            self._cached_bytes += definition.size_bytes
-
-    def _is_current(self, definition: Definition) -> bool:
-        if definition.resolved is None:
-            return not definition.needs_secrets
-        return self._secrets.is_current(definition.job.team, definition.resolved)
-
-    def _define(self, job: Job, run_id: str, run_values: RunValues | None = None) -> Definition:
-        target = msgspec.to_builtins(job.target)
-        size_bytes = DEFINITION_OVERHEAD_BYTES + 2 * len(encode(job))
-        needs_secrets = bool(job.sealed) or b"${" in _pack(target) or bool(credentials_in(target))
-        definition = Definition(
-            job=job, target=target, needs_secrets=needs_secrets, run_values=run_values, size_bytes=size_bytes
+    def _define(self, job: Job, claim: RunClaimed) -> Definition:
+        run_values = _run_values(claim) if job.has_run_values else None
+        shared, path = self.targets.find(job, claim.run_id, run_values, claim.release_ms)
+        resolved, prepared = shared.resolved, shared.prepared
+        return Definition(
+            job=job,
+            target=_with_path(shared.target, path),
+            needs_secrets=shared.needs_secrets,
+            run_values=run_values,
+            resolved=resolved and replace(resolved, target=_with_path(resolved.target, path)),
+            prepared=prepared and prepared.varied(path, job.args),
+            size_bytes=OVERHEAD_BYTES + len(_pack(job)) + (0 if shared.is_cached else shared.size_bytes),
+            destination=shared.destination,
         )
-        if definition.kind in CALL_TYPES:
-            definition.destination = sys.intern(job.target.canonical_destination() or "")
-        if not watchdog.pause_s(job.team):
-            with suppress(watchdog.Stalled):  # An attempt that is not prepared does this work itself.
-                watchdog.call(job.team, run_id, self._prepare, definition)
-        return definition
 
-    def _prepare(self, definition: Definition) -> None:
-        job, target = definition.job, definition.target
-        if definition.needs_secrets:
-            try:
-                definition.resolved = self._secrets.resolve(job, target, definition.run_values)
-            except SecretMissing, ValueError:  # The attempt reports it, unless it is corrected by then.
-                return
-            target = definition.resolved.target
-            definition.size_bytes += 3 * len(_pack(target)) + SECRET_OVERHEAD_BYTES * len(definition.resolved.names)
-        if (executor := self._preparing.get(definition.kind)) is not None:
-            definition.prepared = executor.prepare(target, job.args)
+
+def _with_path(target: Mapping[str, Any], path: str) -> Mapping[str, Any]:
+    return {**target, "url": target["url"] + path} if path else target
 
 
 def _run_values(claim: RunClaimed) -> RunValues:

@@ -247,7 +247,7 @@ class Runner:
         with self._source.read_view() as view:
             self.leases.drop_unclaimed(view)
         self._prefetcher.drop_ended()
-        self._builder.expire(self._clock.wall_ms())
+        self._builder.targets.expire(self._clock.wall_ms())
         self._timer_events.append(event)
         self._timer_events.extend(Stopped(key=key) for key in event.stopped)
         self._timer_events.extend(event.superseded)

@@ -6,7 +6,7 @@ a claim is applied after every write that was acknowledged before it.
 
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import partial
 from typing import Any, Protocol
 from weakref import WeakValueDictionary
@@ -30,14 +30,16 @@ class SecretMissing(Exception):
     """A referenced secret does not exist or cannot be decrypted. The message says how to fix it."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class ResolvedTarget:
+class ResolvedTarget(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """A target with its secret references resolved, and the values to mask in its output."""
 
-    target: Mapping[str, Any] = field(repr=False)
+    target: Mapping[str, Any]
     names: tuple[str, ...] = ()
     masks: Masks
     """Its `values` are those of the secrets in `names`, and then the literal credentials."""
+
+    def __repr__(self) -> str:
+        return f"<ResolvedTarget with {self.names}>"
 
     @property
     def values(self) -> tuple[str, ...]:

@@ -1,7 +1,7 @@
 """The runner's adaptive limit against a real gRPC server. The clock advances only between rounds of calls."""
 
 import asyncio
-from dataclasses import replace
+from copy import replace
 from typing import Any
 
 import grpc

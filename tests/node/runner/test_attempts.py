@@ -1,7 +1,8 @@
 """Running attempts: slots, ordering, fencing, stopping and killing."""
 
 import asyncio
-from dataclasses import dataclass, field, replace
+from copy import replace
+from dataclasses import dataclass, field
 from typing import Any
 from unittest.mock import create_autospec
 

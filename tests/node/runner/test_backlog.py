@@ -1,7 +1,7 @@
 """Fair ordering of attempts that wait for a slot."""
 
 from collections import Counter, deque
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from msgspec.structs import replace as replaced

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
 
@@ -13,11 +13,12 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.masking import SecretValue
 from executor.registry import REGISTRY
 from node.base.clock import rfc3339
-from node.runner import assignment, prefetch, runner
+from node.runner import prefetch, runner, shared_targets
 from node.runner.assignment import MemberCallbacks
 from node.runner.backlog import Slots
 from node.runner.timers import ClaimKey
 from node.service.secrets import SecretRequest
+from node.service.teams import TeamRequest
 from statemachine.model.job_spec import JobRequest, Notify
 from statemachine.model.records import RunState
 from statemachine.model.targets import HttpTarget
@@ -60,12 +61,16 @@ def cluster(
         await run(target, one, output)
         return Outcome(kind=OutcomeKind.SUCCEEDED)
 
-    def prepare(_: Target, target: dict[str, Any], args: bytes) -> object:
-        prepared_s.append(started.now_s)
-        return target["url"], args
+    class Prepared(NamedTuple):
+        url: str
+        args: bytes
+
+        def varied(self, path: str, args: bytes) -> Prepared:
+            prepared_s.append(started.now_s)
+            return Prepared(self.url + path, args)
 
     monkeypatch.setattr(Target, "run", succeed)
-    monkeypatch.setattr(Target, "prepare", prepare, raising=False)
+    monkeypatch.setattr(Target, "prepare", lambda _, target, args: Prepared(target["url"], args), raising=False)
     monkeypatch.setattr(Target, "warm_up", lambda _, *arguments: warm_ups.append(arguments), raising=False)
     monkeypatch.setattr(runner, "BURST_STARTS", 2)
     monkeypatch.setitem(REGISTRY, "http", REGISTRY["http"]._replace(slots_max=1))
@@ -272,13 +277,25 @@ def test_a_secret_that_changes_after_preparation_takes_effect(
     assert run.state is (RunState.DEAD if after is None else RunState.SUCCEEDED)
 
 
+def test_jobs_that_share_a_prepared_target_need_their_own_teams_grant(
+    cluster: MemoryCluster, assignments: list[Assignment], prepared_s: list[float]
+) -> None:
+    granted = create(cluster, 6, team="a")
+    create(cluster, 6, team="b", max_retries=0)
+    run_until(cluster, DUE_S - 0.5)
+    assert len(prepared_s) == 12
+    cluster.call(lambda service: service.teams.put("b", TeamRequest(target_types=("noop",))))
+    run_until(cluster, DUE_S + 2)
+    assert sorted(one.job_id for one in assignments) == sorted(granted)
+
+
 def test_a_secret_leaves_memory_after_its_last_use(cluster: MemoryCluster) -> None:
     set_secret(cluster, "short-lived")
     create(cluster, 1, url="http://target/${secret:a}/200")
     run_until(cluster, DUE_S + 1)
     value = weakref.ref(SecretValue.of("short-lived"))
     assert value() is not None
-    cluster.run(assignment.DEFINITION_KEPT_MS / 1000 + 6)
+    cluster.run(shared_targets.KEPT_MS / 1000 + 6)
     assert value() is None
 
 

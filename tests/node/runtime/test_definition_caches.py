@@ -1,9 +1,7 @@
 """Large job definitions must not accumulate in a node's memory."""
 
-import operator
 import tracemalloc
 
-import pytest
 from msgspec.structs import replace
 
 from node.base.config import NodeConfig
@@ -20,8 +18,7 @@ from tests.support.node.runner import NO_SECRETS
 ARGS_BYTES = 60_000
 
 
-async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(assignment, "DEFINITION_BYTES_MAX", 3 * ARGS_BYTES)
+async def test_cache_memory_is_bounded(idle: LiveNode) -> None:
     requests = [
         job_request(name=f"job-{hour}", schedule=f"@every {hour + 1}h", args="x" * ARGS_BYTES) for hour in range(20)
     ]
@@ -53,17 +50,3 @@ def test_one_off_times_do_not_evict_a_recurring_schedule() -> None:
     for second in range(SCHEDULE_CACHE_SIZE):
         compile_schedule(ScheduleSpec(run_at_ms=1_800_000_000_000 + second * 1000, tz="UTC"), "job")
     assert compile_schedule(spec, "job") is nightly
-
-
-async def test_a_few_jobs_too_many_do_not_empty_the_cache(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(assignment, "DEFINITION_BYTES_MAX", 7 * ARGS_BYTES)
-    requests = [job_request(name=f"job-{number}", schedule="@every 1h", args="x" * ARGS_BYTES) for number in range(4)]
-    job_ids = [(await idle.service.jobs.create(item)).job_id for item in requests]
-    for job_id in job_ids:
-        await idle.service.jobs.run_now(job_id)
-    callbacks = assignment.MemberCallbacks(NodeConfig(node="n1", http="", raft=""), tuple)
-    builder = assignment.AttemptBuilder(callbacks, CachedSecrets(NO_SECRETS))
-    with idle.read_view() as view:
-        claims = [claim_event(replace(view.runs_of_job(job_id).items[0], session=1)) for job_id in job_ids]
-        first, second = ([builder.build(view, claim).definition for claim in claims] for _ in range(2))
-        assert list(map(operator.is_, first, second, strict=True)) == [True, True, True, False]
