@@ -7,9 +7,9 @@ the claims of changed jobs are withdrawn.
 import asyncio
 from collections.abc import Callable
 
-from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import contain
+from node.base.right_of_way import RightOfWay
 from node.base.tasks import Wakeup
 from node.runner.timers import ClaimKey, Reconciled, ReleaseTimers, Superseded
 from node.runner.view import RunnerSource, RunnerView
@@ -19,8 +19,8 @@ from statemachine.protocol.events import RunClaimed
 
 SLICE_MAX = 2_000
 """Claims to read before yielding to the event loop."""
-SLEEP_RATIO = 50
-"""Minimum ratio of sleep to work between reconciliations."""
+SLEEP_PER_CLAIM_S = 0.001
+"""Least time between two passes, for each claim that the first has read. A burst's claims are then read about once."""
 
 
 class Reconciliation:
@@ -31,13 +31,13 @@ class Reconciliation:
         *,
         config: NodeConfig,
         source: RunnerSource,
-        clock: Clock,
+        right_of_way: RightOfWay,
         timers: ReleaseTimers,
         notify: Callable[[Reconciled], None],
     ) -> None:
         self._config = config
         self._source = source
-        self._clock = clock
+        self._right_of_way = right_of_way
         self._timers = timers
         self._notify = notify
         self._wakeup = Wakeup()
@@ -49,17 +49,17 @@ class Reconciliation:
         self._wakeup.wake()
 
     async def run(self) -> None:
-        sleep_s = 0.0
+        claims = 0
         while True:
-            await self._wakeup.sleep(max(self._config.reconcile_every_s, sleep_s))
-            started_s = self._clock.monotonic()
-            await self._reconcile()
-            sleep_s = SLEEP_RATIO * (self._clock.monotonic() - started_s)
+            await self._wakeup.sleep(max(self._config.reconcile_every_s, claims * SLEEP_PER_CLAIM_S))
+            can_wait = self._right_of_way.is_held and not self._has_missed_events
+            claims = 0 if can_wait else await self._reconcile()
 
-    async def _reconcile(self) -> None:
+    async def _reconcile(self) -> int:
+        """Return the number of claims that the session has."""
         session = self._timers.session
         if session is None:
-            return
+            return 0
         reads_all, self._has_missed_events = self._has_missed_events, False
         with self._source.read_view() as view:
             index = view.applied_index()
@@ -80,6 +80,7 @@ class Reconciliation:
             stopped = [ClaimKey(run_id, token) for run_id, token in view.stops_of(self._config.node, session)]
         if session == self._timers.session:
             self._notify(Reconciled(index=index, shown=shown, unknown=unknown, stopped=stopped, superseded=superseded))
+        return len(shown)
 
 
 def _changes_since(view: RunnerView, run: Run) -> list[Superseded]:

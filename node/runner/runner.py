@@ -160,7 +160,11 @@ class Runner:
         self._timer_events: list[TimerEvent] = []
         self._wakeup = Wakeup()
         self.reconciliation = Reconciliation(
-            config=config, source=source, clock=clock, timers=self._timers, notify=self._on_reconciled
+            config=config,
+            source=source,
+            right_of_way=self._right_of_way,
+            timers=self._timers,
+            notify=self._on_reconciled,
         )
         self._return_blocked_s = float("-inf")
         self._returning: set[ClaimKey] = set()

@@ -13,7 +13,7 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.masking import SecretValue
 from executor.registry import REGISTRY
 from node.base.clock import rfc3339
-from node.runner import prefetch, runner, shared_targets
+from node.runner import prefetch, reconciliation, runner, shared_targets
 from node.runner.assignment import MemberCallbacks
 from node.runner.backlog import Slots
 from node.runner.timers import ClaimKey
@@ -22,6 +22,7 @@ from node.service.teams import TeamRequest
 from statemachine.model.job_spec import JobRequest, Notify
 from statemachine.model.records import RunState
 from statemachine.model.targets import HttpTarget
+from statemachine.queries.read_view import ReadView
 from tests.support.node.memory_cluster import EPOCH_MS, MemoryCluster, Target
 
 pytestmark = pytest.mark.slow
@@ -122,6 +123,30 @@ def test_a_backup_that_is_short_of_time_does_not_wait(cluster: MemoryCluster, mo
     create(cluster, 30, url="http://target/400")
     run_until(cluster, DUE_S + 1)
     assert cluster.call(back_up) < DUE_S + 2
+
+
+@pytest.mark.parametrize(("burst_starts", "sleep_per_claim_s", "passes"), [(2, 0, 0), (999, 0.5, 0), (999, 0, 1)])
+def test_reconciliation_waits_for_a_burst_and_in_proportion_to_the_claims(
+    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch, burst_starts: int, sleep_per_claim_s: float, passes: int
+) -> None:
+    passes_s, claims_of = [], ReadView.claims_of
+
+    def noting(view: ReadView, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
+        claims = list(claims_of(view, node, incarnation))
+        if node == "n1" and len(claims) > 5:
+            passes_s.append(cluster.now_s)
+        return iter(claims)
+
+    monkeypatch.setattr(ReadView, "claims_of", noting)
+    monkeypatch.setattr(reconciliation, "SLEEP_PER_CLAIM_S", sleep_per_claim_s)
+    monkeypatch.setattr(runner, "BURST_STARTS", burst_starts)
+    create(cluster, 45, url="http://target/400")  # 6 s of calls for each node
+    run_until(cluster, DUE_S - 2)
+    cluster.nodes["n1"].node.runtime.runner.reconciliation.wake()
+    cluster.run(0.1)
+    passes_s.clear()
+    run_until(cluster, DUE_S + 4.5)
+    assert len(passes_s) == passes
 
 
 def test_results_are_held_for_five_seconds_at_most(cluster: MemoryCluster) -> None:
