@@ -163,7 +163,7 @@ class Mission:
 
     def _costs(self, minutes: list[_Minute], deliveries: Deliveries, ticks_s: range) -> Round:
         """Return the cost of the minutes for each call that arrived in them. Leave out those after a stop."""
-        minutes = [one for one in minutes if not self.stop_minutes or one.start_s < self._stop_s(ticks_s)]
+        minutes = [one for one in minutes if not self.stop_minutes or one.start_s + MINUTE_S <= self._stop_s(ticks_s)]
         counts = (
             deliveries.count_before(one.start_s + MINUTE_S) - deliveries.count_before(one.start_s) for one in minutes
         )
