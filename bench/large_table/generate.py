@@ -132,7 +132,9 @@ def add_jobs(data_dir: Path, jobs: Iterable[Job], add_history: AddHistory | None
             machine.apply(disk.transaction, index=index, proposal=proposal)
             if add_history is not None:
                 state = machine.wrap(disk.transaction)
-                add_history(ApplyContext(state, state.tables, "prefill"), [create.job for create in batch])
+                ctx = ApplyContext(state, state.tables, "prefill")
+                add_history(ctx, [create.job for create in batch])
+                ctx.flush()
                 state.save()
             if index % ENTRIES_PER_COMMIT == 0:
                 disk.commit()

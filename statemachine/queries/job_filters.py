@@ -10,7 +10,8 @@ from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decode_job
 from statemachine.store.apply_context import read_counters
-from statemachine.store.job_health import INDEXED_HEALTHS, read_health_counts
+from statemachine.store.health_counts import read_health_counts
+from statemachine.store.job_health import INDEXED_HEALTHS
 from statemachine.store.keys import (
     LABEL_DIGEST_BYTES,
     LANE_END,

@@ -49,6 +49,7 @@ from statemachine.protocol.events import RunsChanged, TasksReady, change_of
 from statemachine.store.checksums import Table, Transaction
 from statemachine.store.destinations import Destinations
 from statemachine.store.groups import Groups
+from statemachine.store.health_counts import HealthCounts
 from statemachine.store.interruptions import note_clock_step
 from statemachine.store.job_rows import JobRows, rows_of_jobs
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of
@@ -519,6 +520,10 @@ class ApplyContext:
 
     # Counters and events
 
+    @cached_property
+    def health_counts(self) -> HealthCounts:
+        return HealthCounts(self.transaction, self.tables)
+
     def count(self, name: str, change: int = 1) -> None:
         """Add `change` to a field of `Counters`."""
         counts = self._counts.by_field
@@ -562,6 +567,7 @@ class ApplyContext:
         self.usage.flush()
         self.targets.flush()
         self.reachability.flush()
+        self.health_counts.flush()
         if self.destinations.changed:
             self.destinations.flush(self.now_ms)
         if self.groups.changed:

@@ -6,27 +6,23 @@ health before and after. `new` and `healthy` jobs have no index rows, and creati
 Errors have their own tables, because a `since` field in JobStats would slow down the encoding of all statistics.
 """
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable
-from struct import Struct
 
 from msgspec.structs import replace
 
-from statemachine.model.health import HEALTHS, LOST_TICK_DETAILS, Health, follows_health, health_of, late_threshold_ms
+from statemachine.model.health import LOST_TICK_DETAILS, Health, follows_health, health_of, late_threshold_ms
 from statemachine.model.job_spec import Notify
 from statemachine.model.records import Incident, Job, JobError, JobStats
 from statemachine.protocol.codec import decode_stats, decoder_of, encode
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Table, Transaction
-from statemachine.store.keys import alert_key, health_prefix, team_prefix
+from statemachine.store.keys import alert_key, health_prefix
 from statemachine.store.shelves import shelved_id
 from statemachine.store.tables import Tables
 
 INDEXED_HEALTHS: tuple[Health, ...] = ("quarantined", "paused", "failing", "late")
-COUNTED_HEALTHS = tuple(health for health in HEALTHS if health != "new")
-"""The jobs that are not counted are new."""
 
-_COUNTS = Struct(f">{len(COUNTED_HEALTHS)}Q")
 _decode_error = decoder_of(JobError)
 _decode_incident = decoder_of(Incident)
 
@@ -53,12 +49,6 @@ def read_incident(transaction: Transaction, tables: Tables, job_id: str) -> Inci
 def read_health(transaction: Transaction, tables: Tables, job: Job) -> Health:
     is_late = transaction.get(job.job_id.encode(), db=tables.late_jobs) is not None
     return health_of(job, read_stats(transaction, tables, job.job_id), is_late=is_late)
-
-
-def read_health_counts(transaction: Transaction, tables: Tables, team: str | None) -> dict[Health, int]:
-    """Return the numbers of indexed jobs in COUNTED_HEALTHS, of one team or of all."""
-    value = transaction.get(team_prefix(team or ""), bytes(_COUNTS.size), db=tables.health_counts)
-    return dict(zip(COUNTED_HEALTHS, _COUNTS.unpack(value), strict=True))
 
 
 def late_after_ms(ctx: ApplyContext, job: Job) -> float:
@@ -109,18 +99,21 @@ def forget_health(ctx: ApplyContext, job: Job) -> None:
 def index_health(ctx: ApplyContext, changes: Iterable[HealthChange]) -> None:
     """Update the index and the counts, and request the alerts."""
     transaction, tables = ctx.transaction, ctx.tables
-    moves: Counter[tuple[str, Health, Health]] = Counter()
+    counts: defaultdict[tuple[str, Health], int] = defaultdict(int)
     for job, before, after in changes:
         if before == after:
             continue
-        moves[job.team, before, after] += 1
+        for team in ("", job.team):
+            counts[team, before] -= 1
+            counts[team, after] += 1
         if (before in INDEXED_HEALTHS or after in INDEXED_HEALTHS) and is_watched(ctx, job):
             request_alert_check(ctx, job)
         if before in INDEXED_HEALTHS:
             transaction.delete_all(_keys(job, before), db=tables.health_jobs)
         if after in INDEXED_HEALTHS:
-            transaction.put_all([(key, b"") for key in _keys(job, after)], db=tables.health_jobs)
-    _count(ctx, moves)
+            for key in _keys(job, after):
+                transaction.put(key, b"", db=tables.health_jobs)
+    ctx.health_counts.add(counts)
 
 
 def is_watched(ctx: ApplyContext, job: Job) -> bool:
@@ -148,19 +141,3 @@ def watch_overdue(ctx: ApplyContext, job: Job, run_id: str, due_ms: int) -> None
 
 def _keys(job: Job, health: Health) -> list[bytes]:
     return [health_prefix(team, health) + job.job_id.encode() for team in (None, job.team)]
-
-
-def _count(ctx: ApplyContext, moves: Counter[tuple[str, Health, Health]]) -> None:
-    changes: defaultdict[str, dict[Health, int]] = defaultdict(lambda: dict.fromkeys(HEALTHS, 0))
-    for (team, before, after), jobs in moves.items():
-        for scope in ("", team):
-            changes[scope][before] -= jobs
-            changes[scope][after] += jobs
-    for scope, change in changes.items():
-        stored = read_health_counts(ctx.transaction, ctx.tables, scope)
-        # A wrong count must not make a job impossible to delete.
-        counts = [max(count + change[health], 0) for health, count in stored.items()]
-        if any(counts):
-            ctx.transaction.put(team_prefix(scope), _COUNTS.pack(*counts), db=ctx.tables.health_counts)
-        else:
-            ctx.transaction.delete(team_prefix(scope), db=ctx.tables.health_counts)

@@ -64,6 +64,12 @@ def candidate_ids(ctx: ApplyContext, job_id: str, after: str = "") -> Iterator[s
         after = page[-1]
 
 
+def may_have_runs(ctx: ApplyContext, job_id: str) -> bool:
+    """Return False for most jobs of a large table, which have no row besides the stub of their last tick."""
+    run_ids = list(islice(ctx.rows(job_id).run_ids(), 2))
+    return len(run_ids) > 1 or any(map(ctx.run, run_ids))
+
+
 def is_idle(ctx: ApplyContext, job: Job) -> bool | None:
     """Return whether all of the job's runs have finished, or None if only a later apply can tell."""
     if not reads_left(ctx, job.team):

@@ -11,6 +11,7 @@ from statemachine.store.apply_context import ApplyContext
 from statemachine.store.checksums import Transaction
 from statemachine.store.keys import group_key
 from statemachine.store.tables import Tables
+from statemachine.store.unfinished import may_have_runs
 
 
 @since(8)
@@ -44,7 +45,7 @@ def is_counting(transaction: Transaction, tables: Tables, job_id: str) -> bool:
 
 def start_walk(ctx: ApplyContext, job: Job, **duties: Any) -> None:
     """Store a walk from the job's first run, and take its first step at the end of the current command."""
-    if ctx.version >= 8:
+    if ctx.version >= 8 and may_have_runs(ctx, job.job_id):
         queue_walk(ctx, job, **duties)
         ctx.new_walks.add(job.job_id)
 

@@ -56,6 +56,7 @@ def _index_labels_and_health(ctx: ApplyContext) -> None:
         jobs = [decode_job(value) for _, value in rows]
         index_labels(ctx, jobs)
         index_health(ctx, [(job, "new", read_health(state, tables, job)) for job in jobs])
+    ctx.health_counts.flush()
     state.delete(INDEXED_UNTIL_KEY, db=tables.meta)
 
 

@@ -64,6 +64,7 @@ def test_the_index_by_label_and_health_continues_where_it_stopped(
     with jobs.machine.begin(write=True) as state:
         ctx = ApplyContext(state, state.tables, "")
         index_health(ctx, [(job, read_health(state, state.tables, job), "new") for job in map(ctx.job, missing)])
+        ctx.flush()
     put_rows(jobs, "meta", {INDEXED_UNTIL_KEY: indexed_until})
     convert_from(jobs, 3, 4)
     assert rows_of(jobs, JOB_INDEXES) == expected
