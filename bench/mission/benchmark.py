@@ -18,7 +18,7 @@ from bench.harness.errors import BenchFailed
 from bench.harness.jobs import create_jobs, distant_schedule, names
 from bench.harness.receiver import Deliveries
 from bench.harness.stats import Round, percentile
-from bench.mission.operators import COMMANDS_AFTER_TICK_S, Operators
+from bench.mission.operators import Operators
 from bench.mission.table import MINUTE_S, Table
 from node.launcher.cluster import LocalCluster
 
@@ -119,11 +119,13 @@ class Mission:
                 group.create_task(operators.run_commands(ticks_s))
                 group.create_task(self._disturb(operators, ticks_s))
             await env.receiver.wait_for(due.measured_ids, None)
+            # The bystanders are watched until any backlog has drained, and their last ticks get time to arrive.
+            watched_s = range(math.ceil(operators.ready_s or ticks_s[0]), env.clock.wall_ms() // 1000 + 2)
+            await asyncio.sleep(SETTLE_S)
             with operators.counting_failure("creating jobs"):
                 await api.call("POST", "/v1/cluster:pause", json={})
                 creates[FULL_CREATES] = await self._measure_creates(env, api)
         deliveries = await env.receiver.deliveries(due.measured_ids, None)
-        watched_s = range(math.ceil(operators.ready_s or ticks_s[0]), ticks_s[-1] + COMMANDS_AFTER_TICK_S // 2)
         others = await env.receiver.deliveries(bystanders, watched_s)
         figures = {**_delays_by_minute(deliveries), **deliveries.figures(), **_bystander_figures(others)}
         figures |= self._costs(minutes.result(), deliveries, ticks_s)
