@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
 if TYPE_CHECKING:
+    from horae.cli.apply.diff import DesiredJob
     from httpapi.formats.job_definition import Change
 
 DEFAULT_CLUSTER = "default"
@@ -45,6 +46,8 @@ class Imported:
     """The absolute path of its file. Despite `update_error`, a file may update or prune the jobs that came from it."""
     secrets: dict[str, str] = field(default_factory=dict, repr=False)
     """The values that --store-secrets has taken out of `body`, by the names of their secrets."""
+    desired: DesiredJob | None = field(default=None, repr=False)
+    """The validated `body`, under the name that was last asked for. Whoever changes `body` resets it."""
     description: str = ""
     ticks: Sequence[str] = ()
 

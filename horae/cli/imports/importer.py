@@ -10,10 +10,10 @@ import click
 
 from executor.base.credentials import without_credentials
 from executor.base.run_values import escape_run_values
-from horae.cli.apply.diff import PLACEHOLDER_ID, read_desired
+from horae.cli.apply.diff import PLACEHOLDER_ID
 from horae.cli.imports.entry import DEFAULT_CLUSTER, Imported, Outcome, Scope
 from horae.cli.imports.options import ImportOptions
-from horae.cli.imports.reconcile import Reconciler, error_lines, manifest_of, name_duplicates, origin_key
+from horae.cli.imports.reconcile import Reconciler, desired_job, error_lines, name_duplicates, origin_key
 from horae.cli.imports.report import report
 from horae.cli.imports.secrets import note_placeholders, refer_to_secrets, store_secrets
 from horae.cli.support.api import ClusterUnavailable, CommandFailed, call
@@ -137,8 +137,7 @@ def _validate(imported: Sequence[Imported], scope: Scope, now_ms: int) -> list[O
 
 def _describe(entry: Imported, now_ms: int) -> None:
     assert entry.body is not None
-    # An existing job may have times in the past. Those of a new job are checked when it is created.
-    desired = read_desired(manifest_of(entry, entry.body.get("name")), team=None, now_ms=0)
+    desired = desired_job(entry, entry.body.get("name"))
     schedule = compile_schedule(desired.schedule, PLACEHOLDER_ID)
     entry.description = schedule.describe()
     entry.ticks = [instant_text(tick_ms) for tick_ms in schedule.between(now_ms, LAST_S * 1000, TICKS_SHOWN)]

@@ -54,6 +54,14 @@ def manifest_of(entry: Imported, name: str | None) -> dict[str, Any]:
     return entry.body | {"name": name, "source": source}
 
 
+def desired_job(entry: Imported, name: str | None) -> DesiredJob:
+    """Return the validated `manifest_of` an entry. Raises Invalid."""
+    if entry.desired is None or entry.desired.key[1] != name:
+        # An existing job may have times in the past. Those of a new job are checked when it is created.
+        entry.desired = read_desired(manifest_of(entry, name), team=None, now_ms=0)
+    return entry.desired
+
+
 def origin_key(origin: str, key: str) -> str:
     """Return the alias that records which file an entry was read from."""
     return digest([origin, key])
@@ -211,7 +219,7 @@ class Reconciler:
         known, manifests = KnownJobs(), dict[Outcome, DesiredJob]()
         unchecked, number = outcomes, 0
         while unchecked:
-            wanted, unchecked = {item: _desired_job(item) for item in unchecked}, []
+            wanted, unchecked = {item: desired_job(_entry_of(item), item.name) for item in unchecked}, []
             await known.look_up(self.client, wanted.values())
             for item, desired in wanted.items():
                 try:
@@ -249,7 +257,7 @@ class Reconciler:
         """Return the plan of an existing job, or record why it must not be updated. Raises Invalid."""
         entry, job = _entry_of(item), item.job
         assert job is not None
-        desired = _desired_job(item)
+        desired = desired_job(entry, item.name)
         source = desired.request["source"]
         may_update = entry.update_error is None or _is_from(job, [entry.origin])
         if not may_update and source["digests"] != stored_digests(desired, job):
@@ -315,10 +323,6 @@ def _entry_of(item: Outcome) -> Imported:
     return item.entry
 
 
-def _desired_job(item: Outcome) -> DesiredJob:
-    return read_desired(manifest_of(_entry_of(item), item.name), team=None, now_ms=0)
-
-
 def _accept(item: Outcome, plan: Plan, result: StepResult) -> None:
     current = plan.chain.current
     item.changes = [*plan.changes, *changed_credentials(result)]
@@ -338,6 +342,7 @@ def _reject(item: Outcome, rejected: Invalid | Refused) -> None:
         return
     entry.notes.append(f"imported without notify.to, until you import it again: {error_lines(rejected)[0]}")
     del entry.body["notify"]
+    entry.desired = None
     if notify.get("url"):
         events = notify.get("on", Notify().on)
         entry.body["notify"] = notify | {"to": [], "on": [name for name in events if name != "output"]}
