@@ -317,9 +317,9 @@ MUTANTS: dict[str, Mutant] = {
     # Scheduling policies
     "max-runs-counts-skips": Mutant("statemachine.runs.lifecycle:change", "refund(ctx, new)", "pass"),
     "max-runs-ignored": Mutant(
-        "statemachine.jobs.fire:_advance", "job.max_runs is not None:\n        item", "False:\n        item"
+        "statemachine.jobs.fire:advance", "job.max_runs is not None:\n        item", "False:\n        item"
     ),
-    "misfire-not-recorded": Mutant("statemachine.jobs.fire:_advance", "record_skip(ctx, job, ticks, row)", "pass"),
+    "misfire-not-recorded": Mutant("statemachine.jobs.fire:advance", "record_skip(ctx, job, ticks, row)", "pass"),
     "calendar-ignored": Mutant(
         "node.policy.plans:excluded_days_of", "if job.exclude_calendars or job.moves", "if False"
     ),

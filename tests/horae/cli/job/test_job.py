@@ -214,7 +214,7 @@ def test_a_job_is_paused_and_resumed(horae: Horae, server: Server) -> None:
 def test_release_reports_a_job_that_is_not_quarantined(horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
     assert horae("job", "release", "beat").stderr == "Job beat was not quarantined.\n"
-    with patch("statemachine.jobs.fire._advance", side_effect=KeyError), pytest.raises(AssertionError):
+    with patch("statemachine.jobs.fire.advance", side_effect=KeyError), pytest.raises(AssertionError):
         server.backend.fire(job_id)
     assert json.loads(horae("job", "show", job_id).stdout)["state"] == "quarantined"
     assert names(horae, "--health", "quarantined") == ["beat"]
