@@ -210,6 +210,7 @@ def delete_run(ctx: ApplyContext, run: Run) -> None:
 def _delete_ticks(ctx: ApplyContext, items: Sequence[SpareTicks]) -> None:
     """Delete the spare rows that are stubs. A job that has changed keeps them until its next archived run."""
     doubted_ms = doubted_from_ms(ctx.transaction, ctx.tables)
+    ctx.expect_jobs([item.job_id for item in items], ctx.tables.job_runs)
     for item in ctx.each(items, attrgetter("job_id")):
         rows = ctx.rows(item.job_id)
         checksum = crc32(ctx.transaction.get(rows.shelved_id, b"", db=ctx.tables.jobs))
