@@ -166,7 +166,7 @@ class Runtime(NodePart):
             session=lambda: self.runner.session,
             is_yielding=lambda: right_of_way.is_held,
         )
-        self._leader = LeaderLoop(context, self.heartbeats.lagging, skews.awaits_leader)
+        self._leader = LeaderLoop(context, self.heartbeats.lagging, skews.awaits_leader, self._lag.busy_delay_s)
         self._timekeeper = TimekeeperLoop(context, skews=skews, probe=self.probe)
         self._retention = RetentionLoop(context)
         self._tick_check = TickCheckLoop(context, tzdata=tzdata)

@@ -10,6 +10,9 @@ A member without a Raft connection has probably crashed. Its session expires aft
 from when this node first saw its last renewal, even as a follower. The missing connection is only a hint: the member
 stops its attempts by then either way.
 
+A member whose Raft process responds is alive, and its node process may only be busy. It gets more time while the log is
+slow (`patience_s`), because it would take that long to undo a suspicion.
+
 The started attempts of an expired session stay with its node until this node has not seen a renewal for their lease.
 A stall does not restart that time, because the holder kills them by its own clock either way.
 
@@ -124,6 +127,7 @@ class Coordinator:
         """Like `_last_renewals`, but including ended sessions and what this node saw as a follower, and never reset."""
         self._unreachable: set[str] = set()
         """The members that have no Raft connection to this node, and whose build observes the member lease."""
+        self._patience_s: Mapping[str, float] = {}
         self._scales: dict[str, int] = {}
         """The timeout scale of each live session of a node with a replica."""
         self._lease_check_s: dict[str, float] = {}
@@ -168,15 +172,16 @@ class Coordinator:
         view: ReadView,
         disconnected: Collection[str] = (),
         lagging: Collection[str] = (),
+        patience_s: Mapping[str, float] = frozendict(),
     ) -> list[Action]:
         """Return the actions to propose. `now_s` is CLOCK_BOOTTIME; `now_ms` is the wall clock, for timestamps.
 
         `disconnected` are the members that have no Raft connection to this node. Those in `lagging` get buckets only
-        if no other member can take them.
+        if no other member can take them. `patience_s` is the part of each member's silence that does not count.
         """
         if self._last_step_s is None or now_s - self._last_step_s > self._settings.grant_after_stall_s:
             self._last_renewals.clear()
-        self._last_step_s = now_s
+        self._last_step_s, self._patience_s = now_s, patience_s
         sessions = view.sessions()
         live = [session for session in sessions if session.live]
         _observe_renewals(self._last_renewals, now_s, live)
@@ -261,9 +266,9 @@ class Coordinator:
         self._balanced_among = None
 
     def silent_s(self, now_s: float, node: str) -> float:
-        """Return the seconds for which this leader has seen no renewal from the node."""
+        """Return the seconds for which this leader has seen no renewal from the node, less its patience."""
         seen = (self._first_seen if node in self._unreachable else self._last_renewals).get(node)
-        return 0.0 if seen is None else now_s - seen.seen_s
+        return 0.0 if seen is None else now_s - seen.seen_s - self._patience_s.get(node, 0.0)
 
     def _expire_dead(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Action]:
         return [

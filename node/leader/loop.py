@@ -46,6 +46,10 @@ REVOKING_SPEEDUP = 3
 """Factor by which steps are more frequent while sessions of workers expire, as each step revokes only a few claims."""
 WAKE_GROUPS_EVERY_S = 0.05
 """Minimum time between two WakeGroups, however many groups there are."""
+DELAYS_PER_RENEWAL = 3
+"""Delays of the leader's replica that a logged renewal may wait for: two appends and the apply."""
+PATIENCE_S_MAX = 30.0
+"""Longest time by which a slow log delays the failover of a member whose node process hangs."""
 UPGRADE_WAIT_S = 15 * 60
 """Time for which workers of an older release delay a new cluster version. After that, they are disconnected."""
 
@@ -60,10 +64,12 @@ class LeaderLoop(NodePart):
         context: NodeContext,
         lagging: Callable[[], Collection[str]] = tuple,
         is_time_guessed: Callable[[], bool] = bool,
+        busy_delay_s: Callable[[], float] = float,
     ) -> None:
         super().__init__(context)
         self._lagging = lagging
         self._is_time_guessed = is_time_guessed
+        self._busy_delay_s = busy_delay_s
         self._coordinator = Coordinator(self._config.cluster)
         self._repairer = Repairer()
         self._repaired_index = 0
@@ -110,7 +116,9 @@ class LeaderLoop(NodePart):
         with self._reader.read_view() as view:
             # After opening the view, so that no renewal in it counts from before it was sent.
             now_s, now_ms = self._clock.boottime(), self._clock.wall_ms()
-            actions = self._coordinator.step(now_s, now_ms, view, status.disconnected, self._lagging())
+            lagging = self._lagging()
+            patience_s = self._patience_s(status, lagging)
+            actions = self._coordinator.step(now_s, now_ms, view, status.disconnected, lagging, patience_s)
             if view.scheduling().pause is not None:
                 self._repairer.step_down()  # ticks are overdue on purpose, and need time to recover after the resume
             elif not self._is_waking_groups and self._group_wait_s(view) is not None:
@@ -138,6 +146,12 @@ class LeaderLoop(NodePart):
             return None
         self._repaired_index = view.applied_index()
         return self._repairer.step(now_s, now_ms, view, self._right_of_way.rest_s(REPAIR_EVERY_S))
+
+    def _patience_s(self, status: LogStatus, lagging: Collection[str]) -> dict[str, float]:
+        """Return the further silence that each member is allowed. A lagging member is silent on purpose."""
+        patience_s = min(DELAYS_PER_RENEWAL * self._busy_delay_s(), PATIENCE_S_MAX)
+        failing = {*status.disconnected, *status.unresponsive, *lagging}
+        return {node: patience_s for node in status.members if node not in failing}
 
     def _group_wait_s(self, view: ReadView) -> float | None:
         """Return the seconds until a group needs a dispatch, or None if the next step is early enough."""

@@ -24,9 +24,11 @@ class Pace(msgspec.Struct, frozen=True, array_like=True):
     cpu_share: float = 0.0
     """The part of its time that one of its processes waits for a CPU."""
     round_trip_s: float = 0.0
-    """The time that its last heartbeat spent on the way to a majority and back."""
+    """The longest time that a recent heartbeat of it spent on the way to a majority and back."""
     is_lagging: bool = False
     """True while it leaves its work to the others."""
+    has_backlog: bool = False
+    """True if its replica has recently had committed entries to apply."""
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):

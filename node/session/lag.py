@@ -19,6 +19,7 @@ from node.session.heartbeats import Heartbeats, Pace
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Role
+from raftlog.base.load import TARGET_LAG_S
 from statemachine.store.keys import kind_of_lane
 
 CHECK_EVERY_S = 0.5
@@ -62,6 +63,9 @@ class _Sample(NamedTuple):
     delay_s: float
     cpu_share: float
     response_s: float
+    round_trip_s: float
+    backlog_s: float
+    """The lag of its proposals if the replica has a backlog, or else -inf."""
 
 
 class LagMonitor(NodePart):
@@ -80,7 +84,8 @@ class LagMonitor(NodePart):
         self.cause: Cause | None = None
         """The reason why this member is lagging, or None if it is not."""
         self._waits: deque[tuple[float, Sequence[float]]] = deque()
-        self._samples = deque([_Sample(0.0, 0.0, 0.0)], maxlen=PEAK_CHECKS)
+        self._peak = _Sample(0.0, 0.0, 0.0, 0.0, -inf)
+        self._samples = deque([self._peak], maxlen=PEAK_CHECKS)
         self._slow_at_s = deque([-inf] * SLOW_CHECKS, maxlen=SLOW_CHECKS)
         self._late_s = 0.0
         self._starved_since_s = self._short_of_cpu_since_s = inf
@@ -89,6 +94,15 @@ class LagMonitor(NodePart):
     @property
     def is_short_of_cpu(self) -> bool:
         return self._clock.monotonic() - self._short_of_cpu_since_s >= SHORT_OF_CPU_S
+
+    def is_log_busy(self) -> bool:
+        """Return whether any member has a backlog, so that a slow log is busy and not cut off."""
+        paces = self._heartbeats.paces(PACE_KEPT_S).values()
+        return self._heartbeats.pace.has_backlog or any(pace.has_backlog for pace in paces)
+
+    def busy_delay_s(self) -> float:
+        """Return the longest recent delay of this member's replica if the log is busy, or else 0."""
+        return max(self._peak.delay_s, self._probe.delay_s) if self.is_log_busy() else 0.0
 
     def on_opening(self) -> None:
         """Note that a new session is being requested, which revokes the unstarted claims of the last one."""
@@ -114,17 +128,16 @@ class LagMonitor(NodePart):
 
     def _check(self, late_s: float) -> None:
         now_s, scale = self._clock.monotonic(), self._config.timeout_scale
-        stale_s = self._probe.stale_s
-        delay_s = 0.0 if stale_s == inf else max(stale_s - self._config.quorum_probe_every_s, 0.0)
-        self._samples.append(sample := _Sample(delay_s, self._cpu_share(now_s), late_s + self._heartbeats.echo_s))
+        sample = self._sample(now_s, late_s)
+        self._samples.append(sample)
         self._short_of_cpu_since_s = (
             min(self._short_of_cpu_since_s, now_s) if sample.cpu_share >= STARVED_SHARE else inf
         )
-        peak = _Sample(*map(max, zip(*self._samples, strict=True)))
+        peak = self._peak = _Sample(*map(max, zip(*self._samples, strict=True)))
         commit_s = self._log.status.slow_disks.get(self._config.node, 0.0)
         paces = self._heartbeats.paces(PACE_KEPT_S + late_s)
         starved_s = self._starved_s(now_s, late_s, sample.cpu_share, paces) / scale
-        delayed_s = delay_s / scale if self._is_outpaced(delay_s, paces) else 0.0
+        delayed_s = sample.delay_s / scale if self._is_outpaced(sample, commit_s, paces) else 0.0
         if max(starved_s, delayed_s) >= SLOW_S:
             self._slow_at_s.append(now_s)
         # A process that is stopped again and again would take too long to make SLOW_CHECKS checks.
@@ -136,8 +149,23 @@ class LagMonitor(NodePart):
         elif self.cause is not None:
             self._recover(now_s)
         # A replica needs one commit to store an entry and one to apply it, even if its last checks were lucky.
-        pace_s = inf if stale_s == inf else max(peak.delay_s, 2 * commit_s)
-        self._heartbeats.pace = Pace(pace_s, sample.cpu_share, self._heartbeats.round_trip_s, self.cause is not None)
+        pace_s = inf if self._probe.stale_s == inf else max(peak.delay_s, peak.backlog_s, 2 * commit_s)
+        self._heartbeats.pace = Pace(
+            delay_s=pace_s,
+            cpu_share=sample.cpu_share,
+            round_trip_s=peak.round_trip_s,
+            is_lagging=self.cause is not None,
+            has_backlog=peak.backlog_s >= 0,
+        )
+
+    def _sample(self, now_s: float, late_s: float) -> _Sample:
+        return _Sample(
+            delay_s=self._probe.delay_s,
+            cpu_share=self._cpu_share(now_s),
+            response_s=late_s + self._heartbeats.echo_s,
+            round_trip_s=self._heartbeats.round_trip_s,
+            backlog_s=self._log.load.lag_s if self._log.status.has_backlog else -inf,
+        )
 
     def _link_round_trip_s(self) -> float:
         """Return the kernel's round trip to the nearest member that is connected. A slow peer does not raise it."""
@@ -162,10 +190,17 @@ class LagMonitor(NodePart):
         self._starved_since_s = min(self._starved_since_s, now_s - late_s) if is_starved else inf
         return max(now_s - self._starved_since_s, 0.0)
 
-    def _is_outpaced(self, delay_s: float, paces: Mapping[str, Pace]) -> bool:
-        trip_s = self._heartbeats.round_trip_s
+    def _is_outpaced(self, sample: _Sample, commit_s: float, paces: Mapping[str, Pace]) -> bool:
+        delay_s, overloaded_s = sample.delay_s, TARGET_LAG_S * self._config.timeout_scale
+        # While the majority works at its limit, a member that is only slightly slower falls further and further behind.
+        fault_s = delay_s if delay_s >= STUCK_S else min(commit_s, delay_s)
+
+        def is_faster(pace: Pace) -> bool:
+            return pace.delay_s * FASTER_BY <= (delay_s if pace.delay_s < overloaded_s else fault_s)
+
+        trip_s = sample.round_trip_s - self._peak.response_s  # A busy event loop reads the votes late.
         return delay_s >= SLOW_S and (
-            self._majority(paces, lambda pace: pace.delay_s * FASTER_BY <= delay_s)
+            self._majority(paces, is_faster)
             # A leader's congested link delays every replica alike.
             or (trip_s >= CONGESTED_S and self._majority(paces, lambda pace: pace.round_trip_s * FASTER_BY <= trip_s))
         )

@@ -17,6 +17,10 @@ from dataclasses import dataclass
 from node.base.config import ClusterSettings
 
 RENEWALS_IN_FLIGHT_MAX = 4
+BUSY_WAIT_S = 60.0
+"""Further time for which a member keeps a session that it cannot renew, if the log is only busy. A new session would
+take as long to open as the renewal takes, and would revoke the claims whose results are waiting.
+"""
 OPEN_RETRY_S = 0.5
 """Delay before retrying a failed open."""
 
@@ -42,6 +46,7 @@ class Renewed:
     incarnation: int
     renewal: int
     code: str | None
+    is_log_busy: bool = False
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -105,6 +110,7 @@ class SessionKeeper:
         self._renew_every_s = settings.member_renew_every_s if is_member else settings.renew_every_s
         self._set_scale(1)
         self._opened_s = float("-inf")
+        self._busy_wait_s = 0.0
         self._killed_for_s = float("-inf")
         """The `acknowledged_s` for which KillUnleased was last returned."""
         self.incarnation: int | None = None
@@ -137,7 +143,7 @@ class SessionKeeper:
     @property
     def _lapse_s(self) -> float:
         """The time at which the session is given up. A slow Open can outlast the lease, which one renewal restores."""
-        return max(self.acknowledged_s + self._settings.kill_s, self._opened_s + self._fence_s)
+        return max(self.acknowledged_s + self._settings.kill_s, self._opened_s + self._fence_s) + self._busy_wait_s
 
     def next_step_s(self, now_s: float) -> float:
         """Return the time at which `step` is next needed. Directly after a step, it is later than `now_s`."""
@@ -201,6 +207,7 @@ class SessionKeeper:
 
     def _on_renewed(self, now_s: float, event: Renewed) -> list[SessionAction]:
         sent_s = self._sent_s.pop(event.renewal, None)
+        self._busy_wait_s = BUSY_WAIT_S if event.is_log_busy else 0.0
         if event.code == "ok":
             if sent_s is not None:
                 self.acknowledged_s = max(self.acknowledged_s, sent_s)

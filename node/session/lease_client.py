@@ -17,7 +17,7 @@ from node.base.version_hold import HELD_SUFFIX
 from node.session.clock_skew import CLOCK_EVERY_MS, ClockSkews
 from node.session.heartbeats import Heartbeats
 from node.session.lag import LagMonitor
-from node.session.lease import Open, Opened, Renew, Renewed, SessionEvent
+from node.session.lease import BUSY_WAIT_S, Open, Opened, Renew, Renewed, SessionEvent
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Lease, Log, Proposer
@@ -89,11 +89,19 @@ class BaseSessionClient(ABC):
             code = await self._request_renewal(action)
         except LogError as error:
             logger.warning("failed to renew the session (renewal %d): %s", action.renewal, error)
-            notify(Renewed(incarnation=action.incarnation, renewal=action.renewal, code=None))
-        else:
-            notify(Renewed(incarnation=action.incarnation, renewal=action.renewal, code=code))
-            if action.draining and code is not None:
-                self._draining.set()
+            code = None
+        is_busy = self._is_log_busy()
+        notify(Renewed(incarnation=action.incarnation, renewal=action.renewal, code=code, is_log_busy=is_busy))
+        if action.draining and code is not None:
+            self._draining.set()
+
+    def _is_log_busy(self) -> bool:
+        """Return whether a slow command is known to be waiting behind others. A worker cannot tell."""
+        return False
+
+    def _timeout_s(self) -> float:
+        """Return how long to wait for the log. In a busy log, a repeat would take as long, and add to the backlog."""
+        return self.config.propose_timeout_s + (BUSY_WAIT_S if self._is_log_busy() else 0.0)
 
     async def wait_draining(self, *, timeout_s: float) -> None:
         """Wait up to `timeout_s` for a draining renewal to be acknowledged."""
@@ -119,7 +127,7 @@ class BaseSessionClient(ABC):
         self._tasks.cancel()
 
     async def _propose(self, command: Command) -> AnyReply:
-        return await commit(self.log, command, self.config.propose_timeout_s, lane=Lane.URGENT)
+        return await commit(self.log, command, self._timeout_s(), lane=Lane.URGENT)
 
     def _open_command(self, action: Open, incarnation: int, version_min: int, version_max: int) -> OpenSession:
         """Return the command that opens a worker's session. A member fills in further fields."""
@@ -172,7 +180,7 @@ class SessionClient(BaseSessionClient):
     async def _open(self, action: Open, notify: Notify) -> None:
         level = logging.DEBUG  # The quorum probe logs why a read index fails.
         try:
-            await self.probe.barrier(self.config.propose_timeout_s)  # Readings count only while the probe is current.
+            await self.probe.barrier(self._timeout_s())  # Readings count only while the probe is current.
             level = logging.WARNING
             await self._learn_time()
             started_until_ms = await self.flush_reports()
@@ -189,6 +197,9 @@ class SessionClient(BaseSessionClient):
                 # A hold that arrived just after the version rose leaves a session that gets no runs, so open another.
                 is_outdated = command.version_max < view.cluster_version()
             notify(opened(action, command, "upgrade_required" if is_outdated else reply.code, sent_s))
+
+    def _is_log_busy(self) -> bool:
+        return self.lag.is_log_busy() and self.lag.may_renew()
 
     def _observe_cluster_clock(self) -> None:
         """Record the cluster clock. The replica is current, because it has just answered this node's request."""

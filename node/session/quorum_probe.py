@@ -6,13 +6,19 @@ before t. From then on, a local read is at most (now - t) old.
 
 import asyncio
 import logging
+from contextlib import suppress
 
 from node.base.clock import Clock
+from node.base.tasks import Tasks
 from raftlog.base.errors import LogClosed, LogError, LogOverloaded
 from raftlog.base.interface import Log
 
 PROBE_TIMEOUT_S = 2.0
 """Longer than an election, so that an election is not reported as a loss of quorum."""
+SLOW_PROBE_TIMEOUT_S = 60.0
+"""Timeout of the probe that follows a failed one. A replica that takes longer than PROBE_TIMEOUT_S for every read
+would otherwise seem to fall behind without limit.
+"""
 QUORUM_LOST_S = 4.0
 """Time without a successful quorum probe after which the node is considered to have lost quorum."""
 WARN_EVERY_S = 10.0
@@ -33,11 +39,17 @@ class QuorumProbe:
         self._failed_at_index: int | None = None
         """The applied index when the last probe failed, or None if it succeeded."""
         self._is_advancing = False
+        self._slow_probes = Tasks()
 
     @property
     def stale_s(self) -> float:
         """Upper bound on the age of a local read in seconds. Infinite until the first request succeeds."""
         return max(self._clock.monotonic() - self._requested_s, 0.0)
+
+    @property
+    def delay_s(self) -> float:
+        """The time for which a probe has been waiting. It is 0 until the first request succeeds."""
+        return 0.0 if (stale_s := self.stale_s) == float("inf") else max(stale_s - self._every_s, 0.0)
 
     @property
     def is_current(self) -> bool:
@@ -56,7 +68,8 @@ class QuorumProbe:
         if status.is_receiving_snapshot:
             return status.waiting_reason
         replay = f"this node is catching up with the leader (at Raft log entry {status.applied_index:,})"
-        return self._refusal or status.describe_slow_disks() or (replay if self._is_advancing else "")
+        is_busy = self._is_advancing or (status.quorum and status.has_backlog)
+        return self._refusal or status.describe_slow_disks() or (replay if is_busy else "")
 
     @property
     def finds_no_data(self) -> bool:
@@ -94,16 +107,29 @@ class QuorumProbe:
         There is no backoff after a failure: a leader's Raft process treats silence as a hung node process and transfers
         leadership.
         """
-        while True:
-            requested_s = self._clock.monotonic()
-            try:
-                await self.barrier(timeout_s=max(self._every_s, PROBE_TIMEOUT_S))
-                self._refusal, self._failed_at_index, self._is_advancing = "", None, False
-            except LogClosed:
-                return
-            except LogError as error:
-                self._on_failure(error, requested_s)
-            await asyncio.sleep(max(requested_s + self._every_s - self._clock.monotonic(), 0.0))
+        try:
+            with suppress(LogClosed):
+                while True:
+                    await self._probe()
+        finally:
+            self._slow_probes.cancel()
+
+    async def _probe(self) -> None:
+        requested_s = self._clock.monotonic()
+        try:
+            await self.barrier(timeout_s=max(self._every_s, PROBE_TIMEOUT_S))
+            self._refusal, self._failed_at_index, self._is_advancing = "", None, False
+        except LogClosed:
+            raise
+        except LogError as error:
+            self._on_failure(error, requested_s)
+            if self._log.status.has_backlog:
+                self._slow_probes.spawn(self._probe_slowly())
+        await asyncio.sleep(max(requested_s + self._every_s - self._clock.monotonic(), 0.0))
+
+    async def _probe_slowly(self) -> None:
+        with suppress(LogError):
+            await self.barrier(SLOW_PROBE_TIMEOUT_S)
 
     def _on_failure(self, error: LogError, requested_s: float) -> None:
         status, before = self._log.status, self._failed_at_index

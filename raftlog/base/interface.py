@@ -248,6 +248,8 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """True if client writes are rejected because this node, or too many members, is low on disk space."""
     disconnected: tuple[str, ...] = ()
     """The other members to which this node has no connection."""
+    unresponsive: tuple[str, ...] = ()
+    """On the leader, the members whose Raft process has not responded for `leader_fallback_s`."""
     peer_errors: dict[str, str | None] = {}
     """Last connection error by peer, or None if connected. A learner is listed only while it is connected."""
     links: dict[str, LinkQuality] = {}
@@ -258,6 +260,11 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """False until a node with a new database has caught up and may vote."""
     damaged_peers: Mapping[str, Damage] = frozendict()
     """The connected nodes that are rebuilding a damaged database."""
+
+    @property
+    def has_backlog(self) -> bool:
+        """True if this node has committed entries to apply. A node that is only cut off has none."""
+        return self.applied_index < self.commit_index
 
     @property
     def extra_delay_s(self) -> float:

@@ -160,6 +160,11 @@ class Core(ConfChanges):
             echo = AppendResponse(message.term, message.seq, next_index, rejected=False, success=False, joined=joined)
             self._outbox.immediate.append(Outgoing(peer, echo))
 
+    def others_idle_s(self) -> float:
+        """Return for how long a quorum without this leader has been in no slow apply or commit."""
+        busy_at = sorted(self._progress[peer].busy_at for peer in self._peers)
+        return self._clock() - busy_at[self._majority - 1] if len(busy_at) >= self._majority else 0.0
+
     def tick_during_commit(self, waited_s: float) -> None:
         """As leader, send heartbeats, or step down without a quorum or after waiting too long for the disk."""
         if self.is_leader() and (waited_s >= STUCK_COMMIT_S or not self.has_quorum()):
@@ -259,6 +264,8 @@ class Core(ConfChanges):
     def _update_progress(self, peer: str, message: AppendResponse) -> None:
         follower = self._progress[peer]
         follower.echoed(message)
+        if not (message.success or message.rejected):
+            follower.busy_at = self._clock()
         if not message.joined:
             self._forget_acknowledgements(peer, message.next_index)
         rewind = message.rejected and guards.is_new_rejection(message, follower.rejection_floor)

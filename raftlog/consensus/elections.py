@@ -168,6 +168,12 @@ class Elections(SyncObjAdapter):
     def disconnected_members(self) -> tuple[str, ...]:
         return tuple(peer for peer in self._peers if not self.is_connected(peer))
 
+    def unresponsive_members(self) -> tuple[str, ...]:
+        if not self.is_leader():
+            return ()
+        oldest = self._clock() - self._config.leader_fallback_s
+        return tuple(peer for peer in self._peers if not self._responded_since(peer, oldest))
+
     def has_quorum(self) -> bool:
         """Return True if this leader heard from a quorum, or this follower from its leader, in `leader_fallback_s`."""
         oldest = self._clock() - self._config.leader_fallback_s

@@ -2,6 +2,7 @@
 
 from collections import deque
 from dataclasses import dataclass, field
+from math import inf
 
 from msgspec.structs import replace
 
@@ -26,6 +27,8 @@ class Progress:
     """Rejections of messages up to this sequence number have already been handled."""
     has_joined: bool = False
     """True if the follower has reported, on this connection, that it may count toward a quorum (see `Joining`)."""
+    busy_at: float = -inf
+    """The time at which the follower last responded from within a slow apply or commit."""
     members: Members = field(default_factory=dict)
     """The membership that this peer last reported. Followers also track it for each other."""
 

@@ -393,7 +393,8 @@ class RaftNode:
                 self._latency.commit_continues()
                 waited_s = self._latency.waited_s
             else:
-                waited_s = self._clock() - self._apply_started_at
+                # The followers apply the same entry. If that takes them as long, an election would gain nothing.
+                waited_s = min(self._clock() - self._apply_started_at, self._core.others_idle_s())
             self._route_own()
             self._core.tick_during_commit(waited_s)
             self._run_leader_work()
@@ -704,8 +705,10 @@ class RaftNode:
             role=self._core.role(),
             leader=self._core.leader,
             term=self._core.current_term,
+            commit_index=self._core.commit_index,
             quorum=self._core.has_quorum(),
             disconnected=self._core.disconnected_members(),
+            unresponsive=self._core.unresponsive_members(),
             apply_lag_s=self._apply_lag.seconds(status.applied_index, self._clock()),
             commit_seconds=max(self._core.last_commit_s, self._latency.waited_s),
             slow_disks=self._latency.slow_disks,
@@ -723,6 +726,7 @@ class RaftNode:
             quorum=self._core.has_quorum(),
             members=self._core.committed_members(),
             disconnected=self._core.disconnected_members(),
+            unresponsive=self._core.unresponsive_members(),
             cluster_id=self._founding.cluster_id,
             waiting_reason=self._founding.waiting_reason() or self._core.waiting_reason(),
             is_empty=self._founding.is_empty,
@@ -745,7 +749,7 @@ class RaftNode:
 def _key_fields(status: LogStatus) -> tuple[object, ...]:
     """Return the fields whose changes are reported immediately."""
     cluster = status.cluster_id, status.waiting_reason, status.finds_no_data
-    peers = status.members, status.disconnected, status.slow_disks
+    peers = status.members, status.disconnected, status.unresponsive, status.slow_disks
     return status.role, status.leader, status.term, status.quorum, peers, status.snapshots_received, cluster
 
 

@@ -77,6 +77,9 @@ class RaftProcess:
         self.crash_point: CrashPoint | None = None
         self.slow_s = 0.0
         """Current extra latency of each commit."""
+        self.slow_apply_s = 0.0
+        """Current mean extra duration of each apply. It passes before the commit, and does not count as a slow disk."""
+        self._applying_s = self._applied_at_s = self._applying_total_s = 0.0
         self._loop = world.loop
         self._network = world.network
         self._plan = plan = world.plan
@@ -107,7 +110,7 @@ class RaftProcess:
                 applier=world.state_machine(name, self.disk.environment, self._charge),
                 clock=lambda: self._clock() + self._charged_s,
                 random=rng,
-                cpu_wait=lambda: process.cpu_wait_s,
+                cpu_wait=self._time_off_disk_s,
             )
         except Exception:
             self.disk.close()
@@ -125,6 +128,13 @@ class RaftProcess:
 
     def _charge(self) -> None:
         self._charged_s += APPLY_S
+        if self.slow_apply_s:
+            self._applying_s += self.slow_apply_s * self._rng.uniform(0.5, 1.5)
+            self._charged_s += RaftConfig().apply_slice_max_s  # The step applies no further entry.
+
+    def _time_off_disk_s(self) -> float:
+        """Return the total time for which the process has waited for a CPU or been in a slow apply."""
+        return self.process.cpu_wait_s + self._applying_total_s - max(self._applied_at_s - self._loop.now_s, 0.0)
 
     def close(self) -> None:
         """Close the database and discard uncommitted writes."""
@@ -172,6 +182,10 @@ class RaftProcess:
             return
         slow_s = self.slow_s if self.disk.has_writes() else 0.0
         took_s = self._charged_s + self._rng.expovariate(1 / self._plan.commit_s) + slow_s
+        applying_s, self._applying_s = self._applying_s, 0.0
+        self._applying_total_s += applying_s
+        self._applied_at_s = self._loop.now_s + applying_s
+        took_s += applying_s
         self._committing = self._commit_in(took_s, ready), ready
         self._busy_until_s = self._loop.now_s + self._charged_s + 2 * TAKEOVER_S
         if took_s > 2 * TAKEOVER_S:
@@ -190,7 +204,7 @@ class RaftProcess:
             handle, ready = self._committing
             handle.cancel()
             self._committing = self._commit_in(0.0, ready), ready
-        self.slow_s = 0.0
+        self.slow_s = self.slow_apply_s = 0.0
 
     def _exit_on_disk_error(self, error: Exception) -> None:
         """Exit if a disk fault explains the error; otherwise re-raise it."""

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from node.base.config import ClusterSettings
 from node.session.lease import (
+    BUSY_WAIT_S,
     RENEWALS_IN_FLIGHT_MAX,
     Ended,
     KillAll,
@@ -67,6 +68,17 @@ def test_member_stops_its_attempts_within_the_member_lease_but_keeps_its_session
     assert KillUnleased() in keeper.step(4.0, [Renewed(incarnation=1, renewal=1, code="ok")])
     assert KillUnleased() not in keeper.step(4.0, [Renewed(incarnation=1, renewal=4, code="ok")])
     assert keeper.may_start(4.0)
+
+
+@pytest.mark.parametrize(("at_s", "is_log_busy"), [(31.0, False), (CLUSTER.kill_s + BUSY_WAIT_S, True)])
+def test_member_stops_its_attempts_but_waits_while_the_log_is_busy(at_s: float, is_log_busy: bool) -> None:
+    keeper = SessionKeeper(CLUSTER, is_member=True)
+    opened(keeper, 0.0)
+    keeper.step(0.5)
+    assert KillUnleased() in keeper.step(30.0, [Renewed(incarnation=1, renewal=1, code=None, is_log_busy=True)])
+    assert (keeper.incarnation, keeper.may_start(30.0)) == (1, False)
+    keeper.step(at_s, [Renewed(incarnation=1, renewal=2, code=None, is_log_busy=is_log_busy)])
+    assert keeper.incarnation is None
 
 
 def test_next_session_opens_only_after_the_kill_time() -> None:

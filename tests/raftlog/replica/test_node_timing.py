@@ -259,21 +259,30 @@ class During:
         pass
 
 
-@pytest.mark.parametrize(("apply_s", "role"), [(3.0, Role.LEADER), (STUCK_COMMIT_S + 0.2, Role.FOLLOWER)])
-def test_leader_keeps_its_followers_during_a_slow_apply_unless_it_is_stuck(
-    bench: Bench, apply_s: float, role: Role
+@pytest.mark.parametrize(
+    ("apply_s", "busy", "role"),
+    [(3.0, (), Role.LEADER), (STUCK_COMMIT_S + 0.2, (), Role.FOLLOWER), (STUCK_COMMIT_S + 0.2, ("n3",), Role.LEADER)],
+)
+def test_leader_keeps_its_followers_during_a_slow_apply_unless_it_alone_is_stuck(
+    bench: Bench, apply_s: float, busy: tuple[str, ...], role: Role
 ) -> None:
     def serve_followers() -> None:
+        for name in busy:
+            bench.nodes[name].step()
         for _ in range(round(apply_s * 10)):
             bench.now += 0.1
             ready = leader.step_during_commit()
             assert not (ready.results or ready.events or ready.held), "the first entry's outputs are not durable"
-            assert not ready.status.slow_disks
+            assert ready.status.has_backlog and "n1" not in ready.status.slow_disks
             for peer, message in ready.immediate:
                 bench.inject("n1", peer, message)
             for name in ("n2", "n3"):
-                bench.step(name)
-                bench.deliver(name, "n1")
+                if name in busy:
+                    for _, message in bench.nodes[name].step_during_commit().immediate:
+                        bench.inject(name, "n1", message)
+                else:
+                    bench.step(name)
+                    bench.deliver(name, "n1")
 
     leader = bench.elect("n1")
     bench.propose("n1", 1)
