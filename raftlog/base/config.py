@@ -40,6 +40,10 @@ class RaftConfig:
     """A connection that receives nothing for this long is closed."""
     retry_s: float = 0.7
     """Resend interval for a proposal or read index request without a response. Retries keep the same ID."""
+    commit_notice_s: float = 0.005
+    """Time after its own commit for which a leader waits for an entry to send with a new commit index. A follower then
+    applies one entry and stores the next in a single commit.
+    """
     apply_slice_s: float = 0.03
     """Time budget for applying entries in one tick, so that applying cannot starve heartbeats."""
     apply_slice_max_s: float = 0.08

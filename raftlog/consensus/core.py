@@ -179,12 +179,29 @@ class Core(ConfChanges):
         """Send append_entries to followers that lack entries or the commit index, or must confirm a pending read."""
         if not self.is_leader():
             return
-        if read_seq > self._append_seq and self._clock() >= self._idle_at:
+        now = self._clock()
+        if read_seq > self._append_seq and now >= self._idle_at:
             self._broadcast_append()  # The read's confirmation replaces the next heartbeat.
         for peer, follower in self._progress.items():
-            behind = self._may_send_entries(peer, follower) or follower.sent_commit_index < self.commit_index
+            if follower.sent_commit_index < self.commit_index:
+                notice_at = now + self.last_commit_s + self._config.commit_notice_s
+                follower.commit_notice_at = min(follower.commit_notice_at, notice_at)
+            behind = self._may_send_entries(peer, follower) or now >= follower.commit_notice_at
             if (behind or follower.sent_seq < read_seq) and self.is_connected(peer):
                 self._send_append(peer, follower)
+
+    def hasten_commit_notice(self, peer: str) -> None:
+        """Send the commit index to a follower with the pending appends, instead of waiting for another entry."""
+        follower = self._progress.get(peer)
+        if follower is not None and follower.sent_commit_index < self.commit_index:
+            follower.commit_notice_at = -inf
+
+    def next_append_at(self) -> float:
+        """Return the time of a leader's next heartbeat or commit notice, or infinity on any other node."""
+        if not self.is_leader():
+            return inf
+        notices = (follower.commit_notice_at for peer, follower in self._progress.items() if peer in self.connected)
+        return min(self.heartbeat_deadline, min(notices, default=inf))
 
     def flush_responses(self) -> None:
         """Move the tick's merged responses to the outbox."""

@@ -19,6 +19,8 @@ class Progress:
     in_flight_bytes: int = 0
     sent_seq: int = 0
     sent_commit_index: int = 0
+    commit_notice_at: float = inf
+    """The time by which the follower must be sent a newer commit index."""
     echoed_seq: int = 0
     """The highest sequence number that the follower has responded to. Responses before it has joined are ignored,
     because a node that may have lost its disk cannot confirm leadership.
@@ -37,7 +39,7 @@ class Progress:
         self.clear_in_flight()
 
     def sent(self, seq: int, size: int, commit_index: int) -> None:
-        self.sent_seq, self.sent_commit_index = seq, commit_index
+        self.sent_seq, self.sent_commit_index, self.commit_notice_at = seq, commit_index, inf
         if size:
             self.in_flight.append((seq, size))
             self.in_flight_bytes += size

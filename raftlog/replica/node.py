@@ -439,8 +439,7 @@ class RaftNode:
         """Return the time, on `clock`, by which the next step must run. It is now if work remains."""
         now = self._clock()
         if self._commit_started_at is not None:
-            heartbeat = self._core.heartbeat_deadline + TIMER_SLACK_S if self._core.is_leader() else inf
-            return max(now, min(now + self._config.heartbeat_s, heartbeat))
+            return max(now, min(now + self._config.heartbeat_s, self._core.next_append_at() + TIMER_SLACK_S))
         has_input = self._has_stepped_during_commit or self._deferred.messages or self._outbox.held
         has_proposals = self._leader_proposals.waits and not self._core.is_transferring()
         if has_proposals or self._core.has_backlog() or has_input:
@@ -449,7 +448,7 @@ class RaftNode:
         if self._route() is not None:
             is_held = self._may_reuse_incarnation and not self._core.has_caught_up()
             routed = min(inf if is_held else self._proposals.next_deadline(), self._reads.next_deadline())
-        timer = self._core.next_deadline() + TIMER_SLACK_S
+        timer = min(self._core.next_deadline(), self._core.next_append_at()) + TIMER_SLACK_S
         return max(now, min(now + self._config.tick_wait_max_s, routed, timer))
 
     def close(self) -> None:
@@ -655,6 +654,8 @@ class RaftNode:
     def _settle(self, proposal: Proposal, applied: Applied) -> None:
         """Deliver the replies to the local proposer, or to the node that forwarded the proposal to this leader."""
         origin = self._leader_proposals.applied(id_of(proposal))
+        if origin is not None:  # Its node is about to read what it has written, and large replies are not sent.
+            self._core.hasten_commit_notice(origin)
         if len(applied.replies) != len(proposal.commands):
             # Two proposals used the same ID, so the applier returned the first one's replies. The entry is committed,
             # so raising here would stop every node again on each restart.

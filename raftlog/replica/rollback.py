@@ -24,9 +24,7 @@ STARTS_KEPT_MAX: Final = 100
 PEERS_KEPT_MAX: Final = 300
 """Maximum stored positions of other nodes: every member and learner that can be connected, with some to spare."""
 SAVE_PERIOD_S: Final = 1.0
-"""Longest wait before the peers' positions are written. A peer's restart is written immediately."""
-SHARED_SAVE_PERIOD_S: Final = 0.1
-"""Minimum interval between writes of the positions in a tick that commits anyway, which saves a commit of their own."""
+"""Longest wait for a tick that commits anyway, and so writes the peers' positions. A restart is written at once."""
 
 
 def rolled_back(evidence: str) -> LogCorrupted:
@@ -58,7 +56,7 @@ class RollbackDetector:
         """None until this node has joined: until then it promises nothing."""
         self._promises: object = None
         self._seen = {peer: Position(*position) for peer, position in meta.peer_positions().items()}
-        self._save_at, self._saved_at = inf, -inf
+        self._save_at = inf
         self._verified: dict[str, tuple[Position | None, float]] = {}
         """For each connected peer whose hello was verified, the last position sent to it and the time."""
         self.incarnation_seen = 0
@@ -116,9 +114,9 @@ class RollbackDetector:
         a vote or an acknowledgement also knows the position that includes it.
         """
         now = self._clock()
-        can_share = (has_applied or promises != self._promises) and now >= self._saved_at + SHARED_SAVE_PERIOD_S
+        can_share = has_applied or promises != self._promises
         if now >= self._save_at or (can_share and self._save_at < inf):
-            self._save_at, self._saved_at = inf, now
+            self._save_at = inf
             self._meta.put_peer_positions(self._seen)
         if self._position is None:
             return

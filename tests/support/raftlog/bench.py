@@ -63,10 +63,11 @@ class Bench:
         make_applier: MAKE_APPLIER = ChainApplier,
         started: Iterable[str] | None = None,
         startup_wait_s: float = 0.0,
+        commit_notice_s: float = 0.0,
     ) -> None:
         self.now = 1000.0
         self.root = root
-        self.config = replace(config or RaftConfig(), startup_wait_s=startup_wait_s)
+        self.config = replace(config or RaftConfig(), startup_wait_s=startup_wait_s, commit_notice_s=commit_notice_s)
         self.bootstrap = bootstrap
         self.cluster_id = cluster_id
         self.database = database
