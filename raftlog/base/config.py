@@ -50,7 +50,7 @@ class RaftConfig:
     """Upper limit of the apply budget, which grows to match the duration of the last commit. With a fixed budget, a
     node with a slow disk spends most of its time committing and never catches up.
     """
-    tick_wait_max_s: float = 0.25
+    tick_wait_max_s: float = 0.5
     """Maximum interval between two ticks."""
 
     command_bytes_max: int = COMMAND_BYTES_MAX

@@ -68,6 +68,11 @@ class Core(ConfChanges):
         """Return True once this node has applied every entry that could have been committed before it started."""
         return self._joining.has_caught_up or self.has_applied_own_term()
 
+    def is_settled_at(self, term: int, index: int) -> bool:
+        """Return True if the log ends at `index` and is committed, and this node has nothing else to do in `term`."""
+        is_at_end = term == self.current_term and index == self.commit_index == self._journal.last_index
+        return is_at_end and self.has_caught_up() and not self.is_transferring()
+
     def has_backlog(self) -> bool:
         """Return True if another tick has work to do even without input."""
         alone = self._majority == 1 and self.is_leader()

@@ -354,8 +354,9 @@ class RaftNode:
         if self._call_guard.has_input:
             return None
         self.leases.step()
-        immediate, self._outbox.immediate = self._outbox.immediate, []
-        return immediate
+        self._core.flush_responses()
+        immediate, held = self._outbox.take()
+        return immediate + held  # Nothing was written since the last commit.
 
     def step(self, applying: AbstractContextManager[None] | None = None) -> Ready:
         """Run elections, replication and apply. Must be followed by `commit()`.
@@ -560,11 +561,17 @@ class RaftNode:
     # Message handlers.
 
     def _is_passive(self, peer: str, message: Message) -> bool:
-        """Return True for a message that leaves no work for a step: a lease's, or the response to a plain heartbeat."""
-        if isinstance(message, AppendResponse):
-            is_current = message.success and message.term == self._core.current_term
-            has_all = message.next_index - 1 == self._core.match_index.get(peer) == self._journal.last_index
-            return is_current and has_all and self._status.quorum and not self._leader_reads.wanted_seq()
+        """Return True for a message that writes nothing and leaves no work for a step."""
+        match message:
+            case AppendEntries():
+                is_settled = self._core.is_settled_at(message.term, message.prev_log_index)
+                is_plain = not message.entries and message.initial_members is None
+                return is_settled and is_plain and peer == self._status.leader and self._status.quorum
+            case AppendResponse():
+                is_settled = self._core.is_settled_at(message.term, message.next_index - 1)
+                return is_settled and message.success and self._status.quorum and not self._leader_reads.wanted_seq()
+            case PositionReport():
+                return not self._rollback.is_restart(peer, message.position)
         return isinstance(message, LeasePoll | LeaseVotes)
 
     def _needs_disk(self, message: Message) -> bool:

@@ -99,12 +99,16 @@ class RollbackDetector:
             start[:2] == seen[:2] and seen.writes <= end.writes for start, end in zip(self._starts, ends, strict=True)
         )
 
+    def is_restart(self, peer: str, position: Position) -> bool:
+        """Return True if this is the first position that the peer has reported since it started."""
+        return peer not in self._seen or self._seen[peer][:2] != position[:2]
+
     def on_position(self, peer: str, message: PositionReport) -> None:
-        position, previous = message.position, self._seen.pop(peer, None)
-        self._seen[peer] = position
+        has_restarted = self.is_restart(peer, message.position)
+        self._seen.pop(peer, None)
+        self._seen[peer] = message.position
         if len(self._seen) > PEERS_KEPT_MAX:
             del self._seen[next(iter(self._seen))]
-        has_restarted = previous is None or previous[:2] != position[:2]
         self._save_at = min(self._save_at, self._clock() + (0.0 if has_restarted else SAVE_PERIOD_S))
 
     def step(self, promises: object, members: Collection[str], *, has_applied: bool) -> None:

@@ -185,7 +185,7 @@ def test_idle_leader_halves_its_heartbeat_rate_until_it_appends(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("request_kind", ["heartbeat", "read", "proposal"])
-def test_only_the_response_to_a_plain_heartbeat_needs_no_step(tmp_path: Path, request_kind: str) -> None:
+def test_only_a_plain_heartbeat_and_its_response_need_no_step(tmp_path: Path, request_kind: str) -> None:
     bench = Bench(tmp_path, 3)
     bench.connect_all()
     leader = bench.elect("n1")
@@ -197,11 +197,29 @@ def test_only_the_response_to_a_plain_heartbeat_needs_no_step(tmp_path: Path, re
         bench.propose("n1", 1)
     bench.step("n1")
     bench.deliver("n1", "n2")
-    assert bench.nodes["n2"].skip_step() is None
-    bench.step("n2")
-    assert bench.deliver("n2", "n1")
+    if request_kind == "proposal":
+        assert bench.nodes["n2"].skip_step() is None
+        bench.step("n2")
+        assert bench.deliver("n2", "n1")
+    else:
+        [(_, response)] = bench.nodes["n2"].skip_step()
+        assert (response.success, response.next_index) == (True, leader.status.last_index + 1)
+        bench.inject("n2", "n1", response)
     assert leader.skip_step() == ([] if request_kind == "heartbeat" else None)
     bench.close()
+
+
+def test_acknowledgement_of_a_committed_entry_needs_no_step(bench: Bench) -> None:
+    leader = bench.elect("n1")
+    bench.propose("n1", 1)
+    bench.step("n1")
+    for name in ("n2", "n3"):
+        bench.deliver("n1", name)
+        bench.step(name)
+    bench.deliver("n2", "n1")
+    bench.step("n1")
+    assert bench.deliver("n3", "n1")
+    assert leader.skip_step() == []
 
 
 def test_acknowledgement_during_a_slow_commit_is_acted_on_when_it_ends(bench: Bench) -> None:
