@@ -5,6 +5,7 @@ and then the current one. Most jobs have no earlier schedule, because an edit ke
 """
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from itertools import chain
 from typing import NamedTuple
 
@@ -207,7 +208,12 @@ def due_ms_of(job: Job, tick_ms: int) -> int:
 
 
 def second_due_ms(job: Job) -> int | None:
-    """Return the tick after `first_due_ms`, or None if there is none."""
+    """Return the tick of the job's current schedule that follows `first_due_ms`, or None if there is none."""
     if job.first_due_ms is None or job.run_at_ms is not None:
         return None
-    return timeline_of(job).ticks.next(job.first_due_ms)
+    return _tick_after(schedule_of(job), job.first_due_ms)
+
+
+@lru_cache(maxsize=2048)  # The jobs of a batch have few distinct schedules.
+def _tick_after(schedule: Schedule, after_ms: int) -> int | None:
+    return schedule.next(after_ms)
