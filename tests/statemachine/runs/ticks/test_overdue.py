@@ -15,7 +15,7 @@ from statemachine.protocol import commands as c
 from statemachine.runs import scopes
 from statemachine.store.keys import run_id_of
 from tests.support.marks import long_cases, slow_cases
-from tests.support.statemachine.driver import Driver, fire, put_job, set_version, skipped, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, set_version, skipped, tick
 from tests.support.statemachine.tasks import task
 from tests.support.statemachine.ticking import GRACE_S, Cluster, ms, one_by_one, second_of
 from tests.support.statemachine.workers import open_worker, renew_workers, worker_token
@@ -670,3 +670,13 @@ def test_a_tick_that_waits_for_its_jitter_starts_with_the_edited_definition(driv
     assert cluster.held() == []
     cluster.wait(1, fires=False)
     assert [(second_of(run), run.priority) for run in cluster.held()] == [(1, 9)]
+
+
+def test_a_tick_that_waits_for_its_jitter_hides_no_overdue_run(owned: Driver) -> None:
+    first_ms, jittered_ms, last_ms = NOW_MS + 1000, NOW_MS + 2000, NOW_MS + 5000
+    owned.apply(c.PutTeam(now_ms=NOW_MS, team=Team(team="t", max_concurrent=0)))
+    owned.put("A", first_due_ms=first_ms, misfire_grace_s=1.0)
+    owned.apply(fire(tick(first_ms, jittered_ms), tick(jittered_ms, last_ms, release_ms=NOW_MS + 3_600_000)))
+    owned.apply(fire(tick(last_ms), now_ms=last_ms))
+    states = [owned.run(run_id_of("A", due_ms)).state for due_ms in (first_ms, jittered_ms, last_ms)]
+    assert states == [RunState.SKIPPED, RunState.SCHEDULED, RunState.QUEUED]
