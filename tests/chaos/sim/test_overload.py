@@ -69,7 +69,7 @@ def test_slowest_member_keeps_its_session(cluster, caplog, apply_s, slowest_s) -
 
 @pytest.mark.parametrize(
     ("victim", "process", "stall_s"),
-    [(1, "node", 2.2), *long_cases((0, "node", 2.2), (0, "log", 1.9), (1, "log", 2.0), (1, "node", 7.0))],
+    [(1, "node", 7.0), *long_cases((0, "node", 2.2), (0, "log", 1.9), (1, "log", 2.0))],
 )
 def test_member_that_stalls_keeps_its_session(cluster, caplog, victim, process, stall_s) -> None:
     slow_down(cluster, 1, 1, 1)
