@@ -29,7 +29,7 @@ LATENCY_S = 0.5
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MemoryCluster]:
     """A cluster with one tick in a Fire, for which ten ticks are a burst."""
-    monkeypatch.setattr(ticker, "FIRE_RECORDS_MAX", 1)
+    monkeypatch.setattr(ticker.Ticker, "_fire_records_max", lambda self: 1)
     monkeypatch.setattr(look_ahead, "BURST_TICKS_MIN", 10)
     for module in (due_keys, due_index):  # Every tick is then in the sample.
         monkeypatch.setattr(module, "STRIPE_WEIGHT", due_keys.SAMPLE_STRIPES)
