@@ -138,6 +138,7 @@ def measure(names: Collection[str]) -> dict[str, Cost]:
 
 
 @patch("statemachine.store.read_ahead.disk_reads", lambda: 0)  # The counts must not depend on the page cache.
+@patch("node.scheduling.look_ahead.BURST_TICKS_MIN", 1_000)  # A burst would be fired before the meter starts.
 def _measure(name: str) -> Cost:
     gc.disable()  # A collection would call finalizers at an arbitrary time.
     # The paths are relative, because pathlib's calls depend on a path's length.
