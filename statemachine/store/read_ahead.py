@@ -9,7 +9,6 @@ These are only hints. A damaged page can make them useless, but the reader itsel
 """
 
 import os
-import resource
 import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
@@ -17,6 +16,7 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
+lazy import resource  # The CLI imports this module on systems that lack it.
 
 WINDOW_PAGES = 512
 """Pages that are requested together. Finding them means reading the tree from its root."""
