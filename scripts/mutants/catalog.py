@@ -279,7 +279,7 @@ MUTANTS: dict[str, Mutant] = {
     ),
     # Jobs by name
     "delete-by-name-ignores-rename": Mutant(
-        "node.service.jobs.changes:JobChanges._delete", ", expected_version=job.version", "", NAMES
+        "node.service.state_changes:Delete.command", "isinstance(self.job_id, JobName)", "False", NAMES
     ),
     "concurrent-put-conflicts": Mutant("node.service.jobs.puts:JobPuts._put_result", '"name_taken"', '"never"', NAMES),
     "repeated-put-runs-again": Mutant(

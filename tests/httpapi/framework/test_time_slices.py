@@ -109,7 +109,11 @@ async def test_a_stalled_task_that_nobody_awaits_is_no_unhandled_error(stalls):
 @pytest.mark.parametrize(
     ("path", "body", "hog"),
     [
-        ("changes:validate", {"changes": [{"operation": "create_job", "body": MOVING}]}, "jobs.with_first_moves"),
+        (
+            "changes:validate",
+            {"changes": [{"operation": "create_job", "body": MOVING}]},
+            "jobs.creates.with_first_moves",
+        ),
         ("jobs", JOB, "core.proposer.encode_command"),
     ],
 )
@@ -120,7 +124,7 @@ async def test_a_request_fails_if_its_task_stalls(api, stalls, monkeypatch, path
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("hog", ["jobs.admit", "jobs.with_first_moves", "core.proposer.encode_command"])
+@pytest.mark.parametrize("hog", ["jobs.creates.admit", "jobs.creates.with_first_moves", "core.proposer.encode_command"])
 async def test_a_batch_reports_the_line_that_stalled(api, stalls, monkeypatch, hog):
     monkeypatch.setattr(f"node.service.{hog}", lambda *_, **__: spin())
     line, headers = json.dumps(MOVING), {"Content-Type": "application/x-ndjson"}

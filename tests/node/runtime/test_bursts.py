@@ -142,7 +142,7 @@ def test_reconciliation_waits_for_a_burst_and_in_proportion_to_the_claims(
     monkeypatch.setattr(runner, "BURST_STARTS", burst_starts)
     create(cluster, 45, url="http://target/400")  # 6 s of calls for each node
     run_until(cluster, DUE_S - 2)
-    cluster.nodes["n1"].node.runtime.runner.reconciliation.wake()
+    cluster.nodes["n1"].node.runtime.runner.reconciliation.recover_events()
     cluster.run(0.1)
     passes_s.clear()
     run_until(cluster, DUE_S + 4.5)
