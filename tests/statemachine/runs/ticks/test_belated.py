@@ -40,11 +40,12 @@ def test_a_grace_that_was_set_keeps_the_priority(driver):
 def test_the_leader_adds_the_default_to_a_job_of_version_7(driver, has_ticks):
     cluster = Cluster(driver, misfire_grace_s=60)
     if not has_ticks:
-        cluster.fire_last(1)
-    cluster.send(c.Reschedule, items=(c.RescheduleItem(job_id="A", version=1, action="keep", default_grace_s=900.0),))
+        cluster.send(c.PauseJob, job_id="A")
+    item = c.RescheduleItem(job_id="A", version=1 if has_ticks else 2, action="keep", default_grace_s=900.0)
+    cluster.send(c.Reschedule, items=(item,))
     with driver.read_view() as view:
         job, due = view.job("A"), list(view.due_until(ms(1)))
-    assert (job.version, job.misfire_grace_s, job.own_grace_s) == (1, 900, None)
+    assert (job.version, job.misfire_grace_s, job.own_grace_s) == (item.version, 900, None)
     assert [tick.timing for tick in due] == [timing_digest(job)] * has_ticks
 
 
