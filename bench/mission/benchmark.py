@@ -44,7 +44,7 @@ DRAIN, CEILING = "calls per s while the backlog drains", "calls per s that would
 
 
 class _Minute(NamedTuple):
-    """What the members together have used in the minute from `start_s`."""
+    """The resources that all members have used in the minute from `start_s`."""
 
     start_s: int
     cpu_us: float

@@ -50,7 +50,7 @@ def partition_of(due_ms: int, ended_at_ms: int, keep_hours: int | None) -> Parti
 
 
 type Item = tuple[tuple[str, int], SpareTicks | None]
-"""What ArchiveRuns needs for one run: its ID and checksum, and the rows that go with it."""
+"""One run's part of ArchiveRuns: its ID and checksum, and the rows that are deleted with it."""
 
 
 @dataclass(slots=True)

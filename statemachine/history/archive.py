@@ -101,7 +101,8 @@ def find_spare_ticks(
     """
     if run.kind is not RunKind.SCHEDULED:
         return None
-    key, ticks_ms = (run.job_id, stored.checksum), []
+    key = run.job_id, stored.checksum
+    ticks_ms: list[int] = []
     if key not in known:
         known[key] = revisited_from_ms(transaction, tables, stored.job)
         run_of = partial(_encoded_run, transaction, tables)
@@ -168,7 +169,8 @@ def archive_runs(ctx: ApplyContext, command: ArchiveRuns) -> PlainReply:
 
 def _delete_runs(ctx: ApplyContext, items: Sequence[tuple[str, int]]) -> int:
     """Delete the runs that may be archived, and return their number."""
-    deleted, before_ms = 0, ctx.now_ms - ARCHIVE_AFTER_MS
+    before_ms = ctx.now_ms - ARCHIVE_AFTER_MS
+    deleted = 0
     for run_id, checksum in ctx.each(items, itemgetter(0)):
         run = unchanged_run(ctx, run_id, checksum)
         if run is None or not _has_ended(run, before_ms) or ctx.is_quarantined(run_id):

@@ -94,7 +94,9 @@ class _WaitRecorder:
 
 def _is_the_clusters(wait: Wait | None, run: Run) -> bool:
     """Return whether an obstacle is the cluster's. A lack of nodes is the job's own if it asks for certain ones."""
-    return wait is None or wait.cause in _SLOT_CAUSES or (wait.cause in _NODE_CAUSES and not run.run_on)
+    if wait is None or wait.cause in _SLOT_CAUSES:
+        return True
+    return wait.cause in _NODE_CAUSES and not run.run_on
 
 
 def _scan(ctx: ApplyContext, position: bytes, end: bytes, recorder: _WaitRecorder) -> bytes:

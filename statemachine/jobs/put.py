@@ -105,7 +105,8 @@ def _due_tick(ctx: ApplyContext, job: Job) -> FireItem | None:
     if due_ms is None or due_ms != job.first_due_ms or ctx.version < 8:
         return None
     is_punctual = 0 <= ctx.now_ms - due_ms <= job.misfire_grace_s * 1000
-    if not is_punctual or job.jitter_s or job.exclude_calendars or job.moves or ctx.scheduling.pause is not None:
+    has_time_rules = job.jitter_s or job.exclude_calendars or job.moves
+    if has_time_rules or not is_punctual or ctx.scheduling.pause is not None:
         return None
     run = FireRun(due_ms=due_ms, release_ms=due_ms)
     return FireItem(job_id=job.job_id, expected_ms=due_ms, version=job.version, epoch=0, runs=(run,), next_ms=None)

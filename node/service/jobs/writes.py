@@ -1,4 +1,4 @@
-"""What every write of a job needs: retries, idempotency keys and the errors for rejections."""
+"""The shared parts of a job's writes: retries, idempotency keys and the errors for rejections."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable
