@@ -18,6 +18,7 @@ from hypothesis import settings
 from node.base.config import GC_THRESHOLDS
 from node.base.isolation import error_counts
 from statemachine.recovery.rollback import Recovery, StepFailed
+from tests.support import accepted_connections
 from tests.support.docker_engine import running_engine
 from tests.support.marks import defer_combinations
 from tests.support.paths import ROOT
@@ -39,6 +40,7 @@ def pytest_configure(config: pytest.Config) -> None:
     """Prepare the environment that the tests' subprocesses inherit."""
     os.environ["PYTHONPATH"] = f"{ROOT}{os.pathsep}{NETWORK_GUARD}"  # some of them import tests.support
     guard_network(config)
+    accepted_connections.track()
     os.environ["TZ"] = "UTC"  # The CLI prints local times.
     time.tzset()
     os.environ.pop("COLUMNS", None)  # The CLI fits tables to it, and readline exports it to pytest-xdist's workers.
@@ -138,6 +140,12 @@ def no_outside_network(pytestconfig: pytest.Config) -> Iterator[None]:
     yield
     if refused := pytestconfig.stash[NETWORK_REPORT].readlines():
         pytest.fail("use a server on loopback or a fake resolver:\n" + "".join(dict.fromkeys(refused)), pytrace=False)
+
+
+@pytest.fixture(autouse=True)
+def close_abandoned_connections() -> Iterator[None]:
+    yield
+    accepted_connections.close_abandoned()
 
 
 @pytest.fixture(autouse=True)
