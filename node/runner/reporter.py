@@ -39,6 +39,10 @@ PATIENCE = 6
 """Factor on the timeout of a report. The log's own retries are applied once, but each new send is applied again."""
 BATCH_REPORTS = 256
 """Reports that are proposed together. The load sets how many such batches are in flight."""
+ROUND_S_MAX = 5.0
+"""The longest time for which a round collects results, unless it is large. They run again if this node dies."""
+LARGE_ROUND = 10_000
+"""Results that the log needs seconds to commit. Proposing them early saves few repeats, and delays the burst's rest."""
 _FLOW = "/reports"
 """The flow of all reports in the log. Teams have taken turns by then, and none can have this name."""
 
@@ -50,11 +54,18 @@ _Item = tuple[Report, bytes, OnResponse]
 
 
 class _Round(msgspec.Struct):
-    """Held results of all teams. They are released together, at the latest when the first reaches its limit."""
+    """Held results of all teams. They are released together. Its times are monotonic."""
 
-    until_s: float = inf
-    """That limit, as a monotonic time."""
+    opened_s: float
+    needed_s: float = inf
+    """The earliest limit of its results."""
     results: list[Success] = []
+
+    @property
+    def until_s(self) -> float:
+        if len(self.results) >= LARGE_ROUND:
+            return self.needed_s
+        return min(self.needed_s, self.opened_s + ROUND_S_MAX)
 
 
 _run_id = attrgetter("claim.run_id")
@@ -71,7 +82,7 @@ class Reporter:
         self._on_held_response = on_held_response
         self._timeout_s = timeout_s
         self._length = 0
-        self._held: defaultdict[int, _Round] = defaultdict(_Round)
+        self._held: dict[int, _Round] = {}
         """The next round for each length of hold. Results that are needed soon neither release a burst's nor wait
         behind them.
         """
@@ -121,8 +132,10 @@ class Reporter:
         finished_ms = result.finished_ms
         until_ms = max(result.claim.release_ms + hold_ms, finished_ms + BATCH_EVERY_MS) if hold_ms else finished_ms
         until_ms -= (until_ms - BATCH_OFFSET_MS) % BATCH_EVERY_MS
-        held = self._held[-(-hold_ms // BATCH_EVERY_MS)]
-        held.until_s = min(held.until_s, now_s + (until_ms - finished_ms) / 1000)
+        key = -(-hold_ms // BATCH_EVERY_MS)
+        if (held := self._held.get(key)) is None:
+            held = self._held[key] = _Round(now_s)
+        held.needed_s = min(held.needed_s, now_s + (until_ms - finished_ms) / 1000)
         held.results.append(result)
         self._length += 1
         if self._batch_s == inf:

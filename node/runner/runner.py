@@ -57,7 +57,7 @@ from node.session.lease_client import BaseSessionClient
 from node.telemetry.metrics import AttemptMetrics
 from raftlog.base.interface import Proposer
 from statemachine.model.job_spec import TIMEOUT_S_MAX
-from statemachine.model.limits import DETAIL_LENGTH_MAX
+from statemachine.model.limits import DETAIL_LENGTH_MAX, STALL_MIN_MS
 from statemachine.model.records import Job, Session, SkipReason, Team, has_concurrency_limit
 from statemachine.protocol.commands import Abandon, AbandonCause, AnyReply, ReportStall, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
@@ -81,10 +81,8 @@ FLUSH_REPORTS_S = 1.0
 """Time for which pending reports delay a new session. Longer than the reporter's retry interval."""
 BURST_STARTS = 256
 """A node is sending a burst while it starts this many attempts a second and as many wait. It then holds results."""
-BURST_HOLD_MS = 5_000
-"""Time after a run's release until which a burst may hold its result. The attempt runs again if this node dies.
-It is half of the least time after which a run counts as late.
-"""
+BURST_HOLD_MS = 10_000
+"""Time after a run's release until which the largest burst may hold its result. See also the reporter's ROUND_S_MAX."""
 TICK_GAP_DIVISOR = 4
 """A result is held for at most this fraction of the time to its job's next tick, which may have to wait for it."""
 OVERLAP_GAP_MIN_MS = 60_000
@@ -678,8 +676,10 @@ def _burst_hold_ms(attempt: ClaimedAttempt) -> int:
     if attempt.arrived_due:  # A user, a backfill or a queue may be waiting for a run that was not claimed ahead.
         return 0
     hold_ms = min(BURST_HOLD_MS, attempt.tick_gap_ms() // TICK_GAP_DIVISOR)
-    if (notify := attempt.notify) is None or notify.overdue_s is None:
+    if (notify := attempt.notify) is None:
         return hold_ms
-    # Half of the time to the alert is left for the commit.
-    alert_ms = attempt.claim.due_ms + int(notify.overdue_s * 1000) - attempt.claim.release_ms
-    return min(hold_ms, max(alert_ms, 0) // 2)
+    # Until its result commits, the run counts as not started. Half of the time to an alert is left for the commit.
+    alert_ms = max(notify.late_s * 1000, STALL_MIN_MS)
+    if notify.overdue_s is not None:
+        alert_ms = min(alert_ms, attempt.claim.due_ms + notify.overdue_s * 1000 - attempt.claim.release_ms)
+    return min(hold_ms, max(int(alert_ms), 0) // 2)

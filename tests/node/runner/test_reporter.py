@@ -143,6 +143,14 @@ async def test_results_are_held_while_the_node_sends_but_not_past_their_limit() 
     assert log.proposed == sorted(log.proposed)
 
 
+@pytest.mark.parametrize(("count", "until_s"), [(9_999, 15.5), (10_000, 19.875)])
+async def test_only_a_large_round_is_held_for_more_than_five_seconds(count: int, until_s: float) -> None:
+    reporter = reporter_of(Log())
+    hold(reporter, "a", 10.5, range(count), hold_ms=10_000)
+    reporter.release(11.0, True)
+    assert reporter.next_release_s() == until_s
+
+
 async def test_results_that_end_behind_a_slow_log_form_one_round_in_order_of_run_id() -> None:
     log = Log()
     log.load = Load(commit_s=1)

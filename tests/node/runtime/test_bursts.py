@@ -13,7 +13,7 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.masking import SecretValue
 from executor.registry import REGISTRY
 from node.base.clock import rfc3339
-from node.runner import prefetch, reconciliation, runner, shared_targets
+from node.runner import prefetch, reconciliation, reporter, runner, shared_targets
 from node.runner.assignment import MemberCallbacks
 from node.runner.backlog import Slots
 from node.runner.timers import ClaimKey
@@ -153,8 +153,8 @@ def test_results_are_held_for_five_seconds_at_most(cluster: MemoryCluster) -> No
     create(cluster, 45, url="http://target/400")  # 6 s of calls for each node
     run_until(cluster, DUE_S + 4.85)
     assert succeeded(cluster) == 0
-    cluster.run(0.15)
-    assert succeeded(cluster) == 36
+    cluster.run(0.65)  # The first call took 0.4 s.
+    assert succeeded(cluster) >= 36
 
 
 def test_a_result_is_held_for_a_quarter_of_the_time_to_the_next_tick(cluster: MemoryCluster) -> None:
@@ -168,9 +168,11 @@ def test_a_result_is_held_for_a_quarter_of_the_time_to_the_next_tick(cluster: Me
     assert succeeded(cluster) == 1
 
 
-def test_a_result_is_held_for_half_of_the_time_to_an_alert(cluster: MemoryCluster) -> None:
-    create(cluster, 45, url="http://target/400", notify=Notify(url="http://receiver/", on=("overdue",), overdue_s=4))
-    run_until(cluster, DUE_S + 1.85)
+@pytest.mark.parametrize(("settings", "held_s"), [({"late_s": 1}, 5), ({"on": ("overdue",), "overdue_s": 4}, 2)])
+def test_a_result_is_held_for_half_of_the_time_to_an_alert(cluster, monkeypatch, settings, held_s) -> None:
+    monkeypatch.setattr(reporter, "LARGE_ROUND", 1)
+    create(cluster, 45, url="http://target/400", notify=Notify(url="http://receiver/", **settings))  # for 6 s
+    run_until(cluster, DUE_S + held_s - 0.15)
     assert succeeded(cluster) == 0
     cluster.run(0.4)
     assert succeeded(cluster) > 0
