@@ -161,6 +161,10 @@ class Coordinator:
                 seen.seen_s = now_s
         return node in self._first_seen
 
+    def on_progress(self, action: Action) -> None:
+        """Record that an action is being repeated until it completes. Retries beside that would flood the log."""
+        self._proposed[action.key] = math.inf, action.cost
+
     def on_result(self, action: Action) -> None:
         """Record that an action completed or failed, so that it may be proposed again."""
         self._proposed.pop(action.key, None)

@@ -244,6 +244,7 @@ class LeaderLoop(NodePart):
         reply = await self._commit(action.command, purpose, lane)
         while isinstance(reply, SessionReply) and reply.remaining:
             # Repeat without delay: a dead node may hold tens of thousands of claims.
+            self._coordinator.on_progress(action)
             reply = await self._commit(action.command, purpose, lane)
         if reply is not None:
             _log_result(action.command, reply.code, self._is_remote)

@@ -225,6 +225,16 @@ def test_action_is_repeated_only_after_a_result_or_a_timeout(cluster: Cluster) -
     assert proposed[0][0] == 0.5 + ACTION_RETRY_S
 
 
+def test_action_that_makes_progress_is_not_repeated_beside_itself(cluster: Cluster) -> None:
+    cluster.nodes["n1"] = session("n1", live=False)
+    coordinator = Coordinator(CLUSTER)
+    (action,) = coordinator.step(0.0, 0, cluster)
+    coordinator.on_progress(action)
+    assert watch(coordinator, cluster, from_s=0.25, until_s=5, renewing=("n2", "n3")) == []
+    coordinator.on_result(action)
+    assert coordinator.step(5.25, 5250, cluster) != []
+
+
 def test_suspicion_is_proposed_until_it_is_applied(cluster: Cluster) -> None:
     coordinator = Coordinator(CLUSTER)
     others = ("n1", "n2")
