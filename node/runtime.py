@@ -164,7 +164,7 @@ class Runtime(NodePart):
             ticker=Ticker(config, plans, monotonic=clock.monotonic, on_deferred=metrics.count_deferred_tick),
             backfills=BackfillSteps(node=config.node, monotonic=clock.monotonic),
             session=lambda: self.runner.session,
-            is_yielding=lambda: right_of_way.is_held,
+            is_yielding=lambda: right_of_way.is_held or self.runner.is_reporting_burst,
         )
         self._leader = LeaderLoop(context, self.heartbeats.lagging, skews.awaits_leader, self._lag.busy_delay_s)
         self._timekeeper = TimekeeperLoop(context, skews=skews, probe=self.probe)

@@ -180,6 +180,11 @@ class Runner:
     def has_had_session(self) -> bool:
         return self._keeper.acknowledged_s > float("-inf")
 
+    @property
+    def is_reporting_burst(self) -> bool:
+        """Whether more results wait for the log than the node has slots. They would be repeated after a crash."""
+        return len(self._reporter) > max(self._config.slots, BURST_STARTS)
+
     def may_start(self) -> bool:
         """Return whether the lease allows an attempt to start now."""
         return self._keeper.may_start(self._clock.boottime())

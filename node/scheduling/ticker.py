@@ -139,7 +139,7 @@ class Ticker:
         """The load, which the caller sets before each step."""
         self.has_quorum = True
         self.is_yielding = False
-        """True while later bursts must wait for the calls of a due one. The caller sets it before each step."""
+        """True while later bursts must wait for the calls and results of a due one. The caller sets it each step."""
         self.expires_leases = True
         """False while targets may not have been able to report. The caller sets it before each step."""
         self._rewind_ms: int | None = None
@@ -216,7 +216,7 @@ class Ticker:
         return self._queue.can_take(self._firing_until_ms())
 
     def _firing_until_ms(self) -> float:
-        """Firing a later burst would take most of the CPU from the calls of the one that is due."""
+        """Firing a later burst would take most of the CPU from the calls of the one that is due, or its results."""
         return self._look_ahead.horizon_ms if self.is_yielding else inf
 
     def _may_fire(self) -> bool:

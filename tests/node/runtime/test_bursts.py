@@ -1,9 +1,11 @@
 """Results are held back during a burst, and requests are prepared before they are due."""
 
+import asyncio
 import weakref
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -101,6 +103,20 @@ def test_results_are_held_until_the_burst_has_been_sent(cluster: MemoryCluster) 
     assert len(cluster.attempts) == 27 and succeeded(cluster) == 0
     cluster.run(1.8)
     assert succeeded(cluster) == 30
+
+
+def test_later_bursts_wait_until_the_results_of_this_one_are_committed(cluster, monkeypatch) -> None:
+    async def hang(*arguments) -> None:
+        await asyncio.Event().wait()
+
+    runtime = cluster.nodes["n1"].node.runtime
+    monkeypatch.setattr(runtime.runner, "_config", replace(runtime.runner._config, slots=4))
+    create(cluster, 30)
+    run_until(cluster, DUE_S - 1)
+    assert not runtime._ticks._ticker.is_yielding
+    monkeypatch.setattr(runtime.runner._reporter, "_report", hang)
+    run_until(cluster, DUE_S + 5)
+    assert len(cluster.attempts) == 30 and runtime._ticks._ticker.is_yielding
 
 
 @pytest.mark.parametrize(("starts_s", "ends_s"), [(DUE_S - 2, DUE_S - 2), (DUE_S + 1, DUE_S + 3)])
