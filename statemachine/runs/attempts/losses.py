@@ -1,8 +1,8 @@
 """Revoke the claims of lost nodes. A loss never consumes a retry; see "Delivery" in DESIGN.md.
 
 Three rules keep a run from reaching LOSSES_MAX only because it shares nodes with one that crashes them. Planned
-shutdowns do not count. After the first loss, only committed starts count. A node executes the runs that are close to
-the limit one at a time.
+shutdowns do not count. After a loss that is not a guess, or a second one, only committed starts count. A node executes
+the runs that are close to the limit one at a time.
 """
 
 from enum import StrEnum
@@ -51,6 +51,7 @@ _EXPLANATIONS = {
 }
 _PLANNED = (LossCause.NODE_SHUTDOWN, LossCause.NODE_DRAINED, LossCause.WORKER_SHUTDOWN, LossCause.WORKER_BUSY)
 """Causes that do not count towards LOSSES_MAX."""
+_SESSION_ENDED = (LossCause.SESSION_EXPIRED, LossCause.SESSION_REPLACED)
 
 
 def revoke_claim(ctx: ApplyContext, run: Run, *, is_unused: bool = False) -> None:
@@ -117,7 +118,17 @@ def record_loss(ctx: ApplyContext, run: Run, attempt: Attempt) -> None:
         ctx.count("attempts_retried")
         numbers = {"attempt": run.attempt + 1, "attempts_max": run.attempts_max + 1}
         lost = replace(run, attempts=attempts, losses=losses)
-        requeue(ctx, lost, Transition.LOSE, stop=None, redelivered=True, commit_start=True, **numbers)
+        commit_start = ctx.version < 8 or run.commit_start or not _is_first_guess(run, attempt)
+        requeue(ctx, lost, Transition.LOSE, stop=None, redelivered=True, commit_start=commit_start, **numbers)
+
+
+def _is_first_guess(run: Run, attempt: Attempt) -> bool:
+    """Return whether a run is lost for the first time, and only because its node held it when its session ended.
+
+    A node that dies in a burst holds tens of thousands of those. With a commit before each start, their destinations
+    would get only one window of calls in each round trip of the log.
+    """
+    return not run.losses and attempt.started_ms is None and reason_code(attempt.detail or "") in _SESSION_ENDED
 
 
 def _cause(ctx: ApplyContext, run: Run) -> LossCause:

@@ -63,7 +63,15 @@ def test_redeliveries_that_never_started_do_not_count(owned: Driver) -> None:
     claim(owned)
     for _ in range(2 * LOSSES_MAX):
         run = lose(owned)
-    assert (run.state, run.losses, len(run.attempts)) == ("claimed", 1, 1)
+    assert (run.state, run.losses, len(run.attempts)) == ("claimed", 2, 2)
+
+
+@pytest.mark.parametrize("has_started", [False, True])
+def test_only_a_run_that_is_known_to_have_started_commits_its_first_redelivery(owned: Driver, has_started) -> None:
+    claim(owned)
+    if has_started:
+        start(owned)
+    assert lose(owned).commit_start == has_started
 
 
 def test_graceful_shutdowns_do_not_count(owned: Driver) -> None:
