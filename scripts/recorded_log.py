@@ -147,7 +147,7 @@ def schema_at(version: int) -> dict[str, str]:
 def _structs() -> Iterator[Any]:
     """Yield the state machine's structs, except those that are never replicated."""
     for module in pkgutil.walk_packages(statemachine.__path__, "statemachine."):
-        if not module.name.startswith(("statemachine.protocol.events", "statemachine.queries", "statemachine.upgrade")):
+        if not module.name.removeprefix("statemachine.").startswith(("hints", "protocol.events", "queries", "upgrade")):
             for kind in vars(importlib.import_module(module.name)).values():
                 is_own = isinstance(kind, type) and kind.__module__ == module.name
                 if is_own and issubclass(kind, Struct) and kind not in (JobRequest, Ledger, RunHead):

@@ -5,6 +5,7 @@ reply. An unexpected exception is rolled back and quarantines the job that trigg
 local error propagates, which stops the node before anything is committed.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -37,6 +38,7 @@ from statemachine.dispatch.dispatcher import dispatch
 from statemachine.dispatch.fan_out import fan_out
 from statemachine.dispatch.groups import wake_groups
 from statemachine.dispatch.unsent import finish_unsent
+from statemachine.hints import make_hint, store_hint
 from statemachine.history.archive import archive_runs, change_history_files, restore_run
 from statemachine.history.notifications import report_notification
 from statemachine.history.retention import prune_runs
@@ -197,6 +199,7 @@ class Applied(NamedTuple):
 
     replies: Sequence[bytes]
     events: Sequence[Event] = ()
+    hint: bytes = b""
 
 
 class Machine:
@@ -262,12 +265,28 @@ class Machine:
             check = view.renewals().check
             return [check(view.session(lease[0]), *lease[1:], to_renew=to_renew) for lease in leases]
 
-    def apply(self, transaction: Any, *, index: int, proposal: Proposal | None) -> Applied:
-        """Apply the entry at `index`, which must be the next one. `proposal` is None for an entry without commands."""
-        transaction = self.wrap(transaction)
+    def apply(
+        self, transaction: Any, *, index: int, proposal: Proposal | None, hint: bytes = b"", makes_hint: bool = False
+    ) -> Applied:
+        """Apply the entry at `index`, which must be the next one. `proposal` is None for an entry without commands.
+
+        `hint` is the one that another replica made for this entry (hints.py).
+        """
+        state = self.wrap(transaction)
+        assert index == read_applied_index(state, state.tables) + 1, "entries are applied in order, each once"
+        scrub_if_due(state)
+        if hint and (stored := store_hint(self._environment, state, hint)):
+            state.save()
+            return Applied(stored.replies, stored.events)
+        state.written = defaultdict(set) if makes_hint else None
+        applied = self._execute_entry(state, index, proposal)
+        state.save()
+        if state.written is None:
+            return applied
+        return applied._replace(hint=make_hint(state, index, applied.replies, applied.events))
+
+    def _execute_entry(self, transaction: Transaction, index: int, proposal: Proposal | None) -> Applied:
         tables = transaction.tables
-        assert index == read_applied_index(transaction, tables) + 1, "entries are applied in order, each once"
-        scrub_if_due(transaction)
         version = read_version(transaction, tables)
         if not version and proposal is not None and (version := first_version(proposal.commands)):
             write_version(transaction, tables, version, index=index)
@@ -277,7 +296,6 @@ class Machine:
         finally:
             APPLYING_VERSION.reset(outer)
         transaction.put(APPLIED_KEY, U64.pack(index), db=tables.meta)
-        transaction.save()
         return applied
 
     def _apply_once(self, transaction: Transaction, tables: Tables, index: int, proposal: Proposal) -> Applied:
@@ -292,6 +310,7 @@ class Machine:
         try:
             replies = entry.run(partial(_apply_commands, commands=commands))
         except StepFailed as failed:
+            transaction.written = None  # The cause may be local, so the other replicas get no hint.
             recovery = Recovery(entry)
             replies = _recover(recovery, commands)
             recovery.finish(failed)

@@ -142,11 +142,11 @@ class _CountingMachine(Machine):
         self._log = log
         self._charge = charge
 
-    def apply(self, transaction: Any, *, index: int, proposal: Any) -> Any:
+    def apply(self, transaction: Any, *, index: int, proposal: Any, **hinting: Any) -> Any:
         self._charge()
         self._totals.update(entries=1, bytes=sum(map(len, proposal.commands)) if proposal else 0)
         self._log.append(AppliedEntry(transaction.id(), index, proposal))
-        return super().apply(transaction, index=index, proposal=proposal)
+        return super().apply(transaction, index=index, proposal=proposal, **hinting)
 
 
 class _Node(SimulatedNode):

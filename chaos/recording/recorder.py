@@ -230,10 +230,10 @@ class RecordingMachine(Machine):
         self._log = log
         self._charge = charge
 
-    def apply(self, transaction: Any, *, index: int, proposal: Any) -> Any:
+    def apply(self, transaction: Any, *, index: int, proposal: Any, **hinting: Any) -> Any:
         """Apply an entry. raftlog and statemachine each have their own Proposal and Applied, with the same fields."""
         self._log.before_apply(self, transaction, proposal)
-        applied: Any = super().apply(transaction, index=index, proposal=proposal)
+        applied: Any = super().apply(transaction, index=index, proposal=proposal, **hinting)
         self._log.archive.after_apply(self, transaction)
         self._charge()
         self._log.applied(self._node, index, proposal, applied, lambda: view_of(self, transaction))

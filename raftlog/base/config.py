@@ -62,6 +62,12 @@ class RaftConfig:
     """Target size of one append_entries message. It must exceed `envelope_bytes_max`, as entries are never split."""
     in_flight_bytes_max: int = 4 * MIB
     """Maximum unacknowledged entry bytes per follower."""
+    hint_bytes_max: int = MIB
+    """Unacknowledged bytes per follower above which it gets no hints, so that a slow link carries only entries."""
+    hints_kept_bytes_max: int = 16 * MIB
+    """Maximum size of the hints that a follower keeps for entries that it has not applied."""
+    hint_wait_s: float = 1.0
+    """Duration of an apply or commit after which a leader lets its followers apply ahead of it, without hints."""
     result_bytes_max: int = MIB
     """Maximum size of the replies that the leader sends back for a forwarded proposal. Larger replies are not sent: the
     proposing node gets them when it applies the entry itself.

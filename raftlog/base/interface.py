@@ -85,6 +85,8 @@ class Applied:
 
     replies: Sequence[bytes]
     events: Sequence[Event] = field(default=())
+    hint: bytes = b""
+    """Data with which the applier of another node gets the same result for less work. It may be empty."""
 
 
 class Lease(NamedTuple):
@@ -145,10 +147,19 @@ class Applier(Protocol):
         """Return the incarnation of the last applied proposal from `node`, or 0 if there was none."""
         ...
 
-    def apply(self, transaction: Transaction, *, index: int, proposal: Proposal | None) -> Applied:
+    def apply(
+        self,
+        transaction: Transaction,
+        *,
+        index: int,
+        proposal: Proposal | None,
+        hint: bytes = b"",
+        makes_hint: bool = False,
+    ) -> Applied:
         """Apply the entry at `index`, which must be applied_index + 1.
 
         `proposal` is None for a leader's no-op or a membership change; such an entry only advances the index.
+        `hint` is the leader's `Applied.hint` for this entry, if it has arrived. Only a leader sets `makes_hint`.
         """
         ...
 

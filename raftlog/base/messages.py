@@ -44,6 +44,12 @@ class AppendEntries(Message, tag="append_entries", omit_defaults=True):
     """The highest `seq` to which a quorum has responded."""
     initial_members: Members | None = field(default=None, name="founders")
     """Sent until the follower has joined."""
+    hints: dict[Index, bytes] = {}
+    """The leader's hints for committed entries, by index."""
+
+    @property
+    def payload_bytes(self) -> int:
+        return sum(len(entry[0]) for entry in self.entries) + sum(map(len, self.hints.values()))
 
 
 class AppendResponse(Message, tag="next_node_idx"):

@@ -27,6 +27,7 @@ from raftlog.base.messages import (
 from raftlog.consensus import guards
 from raftlog.consensus.conf_change import ConfChanges
 from raftlog.consensus.elections import Dependencies
+from raftlog.consensus.hints import Hints
 from raftlog.consensus.outbox import Outgoing
 from raftlog.consensus.replication import Progress, ResponseBuffer
 from raftlog.storage.entry_codec import REGULAR, Entry
@@ -43,6 +44,9 @@ class Core(ConfChanges):
         self._apply = dependencies.apply
         self._take_envelopes = dependencies.take_envelopes
         self._responses = ResponseBuffer()
+        self._hints = Hints()
+        self._unhinted_index = 0
+        """The commit index up to which followers may apply ahead of this leader."""
         self._request_seq = 0
         self._active_index, self._idle_at = 0, inf
         self.last_applied = applied_index
@@ -81,6 +85,13 @@ class Core(ConfChanges):
         )
         commits = alone and self.commit_index < self.durable_index
         return waits or commits or self.last_applied < self.commit_index
+
+    def has_followers(self) -> bool:
+        return self.is_leader() and bool(self.connected)
+
+    def _announced_index(self) -> int:
+        """Return the commit index for the followers. They learn of a commit only when its entry's hint can go along."""
+        return max(self.last_applied, self._unhinted_index)
 
     # Read index.
 
@@ -174,6 +185,8 @@ class Core(ConfChanges):
         """As leader, send heartbeats, or step down without a quorum or after waiting too long for the disk."""
         if self.is_leader() and (waited_s >= STUCK_COMMIT_S or not self.has_quorum()):
             self._step_down()
+        if waited_s >= self._config.hint_wait_s:
+            self._unhinted_index = self.commit_index
         if self.is_leader() and self._clock() > self.heartbeat_deadline:
             self._broadcast_append()
         self._advance_transfer()
@@ -188,7 +201,7 @@ class Core(ConfChanges):
         if read_seq > self._append_seq and now >= self._idle_at:
             self._broadcast_append()  # The read's confirmation replaces the next heartbeat.
         for peer, follower in self._progress.items():
-            if follower.sent_commit_index < self.commit_index:
+            if follower.sent_commit_index < self._announced_index():
                 notice_at = now + self.last_commit_s + self._config.commit_notice_s
                 follower.commit_notice_at = min(follower.commit_notice_at, notice_at)
             behind = self._may_send_entries(peer, follower) or now >= follower.commit_notice_at
@@ -232,6 +245,9 @@ class Core(ConfChanges):
         if message.initial_members is not None and not self._joining.has_joined():
             self._journal.membership.adopt_initial_members(message.initial_members)
         self._handle_append(peer, message)
+        for index, hint in message.hints.items():
+            if self.last_applied < index <= self.commit_index:
+                self._hints.add(index, hint, self._config.hints_kept_bytes_max)
         self._pre_votes.reset()
         self._heard_leader_at = self._clock()
         self._joining.heard(self.current_term, message.last_index, message.seq, message.confirmed_seq)
@@ -352,7 +368,7 @@ class Core(ConfChanges):
         self._append_seq += 1
         request = AppendEntries(
             term=self.current_term,
-            leader_commit=self.commit_index,
+            leader_commit=self._announced_index(),
             entries=entries,
             prev_log_index=next_index - 1,
             prev_log_term=self._journal.entry(next_index - 1)[2],
@@ -360,9 +376,10 @@ class Core(ConfChanges):
             last_index=self._journal.last_index,
             confirmed_seq=self._confirmed_seq(),
             initial_members=None if follower.has_joined else self._journal.membership.initial_members,
+            hints=follower.hints.take_all(),
         )
         self._outbox.put(peer, request)
-        follower.sent(self._append_seq, sum(len(entry[0]) for entry in entries), self.commit_index)
+        follower.sent(self._append_seq, request.payload_bytes, request.leader_commit)
 
     def _clamped_next_index(self, peer: str) -> int:
         """Return the next index to send, clamped to the retained log.
@@ -381,14 +398,22 @@ class Core(ConfChanges):
         entry again ("double apply").
         """
         if self.last_applied == self.commit_index:
+            self._hints.take_all()  # A snapshot has covered their entries.
             return
         slice_s = min(max(self._config.apply_slice_s, self.last_commit_s), self._config.apply_slice_max_s)
         slice_end = self._clock() + slice_s
         while self.last_applied < self.commit_index:
             index = self.last_applied + 1
             entry = self._journal.entry(index)
-            self._apply(entry)
+            if hint := self._apply(entry, self._hints.pop(index)):
+                self._offer_hint(index, hint)
             self.last_applied = index
             self._joining.applied(entry[2], index)
             if self._clock() >= slice_end:
                 break
+
+    def _offer_hint(self, index: int, hint: bytes) -> None:
+        """Queue a hint for each follower that has been sent its entry, if its link has room."""
+        for peer, follower in self._progress.items():
+            if self.is_leader() and self.is_connected(peer) and self.next_index[peer] > index:
+                follower.hints.add(index, hint, self._config.hint_bytes_max - follower.in_flight_bytes)

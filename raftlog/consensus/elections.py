@@ -38,8 +38,8 @@ class Dependencies:
     disk: Disk
     applier: Applier
     outbox: Outbox
-    apply: Callable[[Entry], None]
-    """Applies the next committed entry."""
+    apply: Callable[[Entry, bytes], bytes]
+    """Applies the next committed entry, with the leader's hint or b"". Returns this node's hint, or b""."""
     take_envelopes: Callable[[], Iterable[bytes]]
     """Returns the envelopes that this node, as leader, should append."""
 

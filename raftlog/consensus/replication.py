@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from raftlog.base.members import Members
 from raftlog.base.messages import AppendResponse
+from raftlog.consensus.hints import Hints
 
 
 @dataclass(kw_only=True, slots=True)
@@ -17,6 +18,8 @@ class Progress:
     in_flight: deque[tuple[int, int]] = field(default_factory=deque)
     """The (seq, bytes) of each unacknowledged append_entries."""
     in_flight_bytes: int = 0
+    hints: Hints = field(default_factory=Hints)
+    """The hints for the next append_entries."""
     sent_seq: int = 0
     sent_commit_index: int = 0
     commit_notice_at: float = inf

@@ -23,7 +23,7 @@ NEEDS_DISK: Final = frozenset(
 cannot vote yet.
 """
 MESSAGE_BYTES: Final = 1024
-"""The memory assumed for a message, besides its entries or its chunk."""
+"""The memory assumed for a message, besides its payload."""
 
 
 class Received(NamedTuple):
@@ -52,5 +52,5 @@ class DeferredMessages:
 
 def _payload_bytes(message: Message) -> int:
     if isinstance(message, AppendEntries):
-        return sum(len(entry[0]) for entry in message.entries)
+        return message.payload_bytes
     return len(message.data) if isinstance(message, SnapshotChunk) else 0

@@ -565,7 +565,7 @@ class RaftNode:
         match message:
             case AppendEntries():
                 is_settled = self._core.is_settled_at(message.term, message.prev_log_index)
-                is_plain = not message.entries and message.initial_members is None
+                is_plain = not (message.entries or message.hints) and message.initial_members is None
                 return is_settled and is_plain and peer == self._status.leader and self._status.quorum
             case AppendResponse():
                 is_settled = self._core.is_settled_at(message.term, message.next_index - 1)
@@ -634,14 +634,16 @@ class RaftNode:
 
     # Applying.
 
-    def _apply_entry(self, entry: Entry) -> None:
+    def _apply_entry(self, entry: Entry, hint: bytes) -> bytes:
         payload, index, _ = entry
         proposal = proposal_in(payload)
+        makes_hint = self._core.has_followers()
         with self._step_suspended() as transaction, self._applying:
-            applied = self._applier.apply(transaction, index=index, proposal=proposal)
+            applied = self._applier.apply(transaction, index=index, proposal=proposal, hint=hint, makes_hint=makes_hint)
         self._events.extend(grouped(index, applied.events))
         if proposal is not None:
             self._settle(proposal, applied)
+        return applied.hint
 
     @contextmanager
     def _step_suspended(self) -> Iterator[Any]:

@@ -149,7 +149,7 @@ class Transaction:
     After writing, call `save`. `local` is the node-local table that holds the set's ledger.
     """
 
-    __slots__ = ("_changes", "_gaps", "_ledger", "_local", "_scrub_change", "raw", "tables")
+    __slots__ = ("_changes", "_gaps", "_ledger", "_local", "_scrub_change", "raw", "tables", "written")
 
     def __init__(self, raw: Any, tables: Any, local: Table, ledger: Ledger | None = None) -> None:
         self.raw = raw
@@ -159,6 +159,8 @@ class Transaction:
         self._changes: defaultdict[str, int] = defaultdict(int)
         self._scrub_change = 0
         self._gaps: dict[Table, list[tuple[bytes, bytes]]] = {}
+        self.written: defaultdict[Table, set[bytes]] | None = None
+        """If it is set, it collects the keys that this transaction and its children write or delete."""
 
     @property
     def ledger(self) -> Ledger:
@@ -194,6 +196,13 @@ class Transaction:
             else:
                 values.append(stored[:-CHECKSUM_BYTES])
         return values
+
+    def split_existing(self, keys: list[bytes], *, db: Table) -> tuple[list[tuple[bytes, bytes]], list[bytes]]:
+        """Return the rows that exist and the keys that do not. It verifies nothing, so use it only after writes."""
+        found = self.raw.cursor(db.handle).getmulti(keys)
+        rows = [(key, stored[:-CHECKSUM_BYTES]) for key, stored in found]
+        existing = dict(found)
+        return rows, [key for key in keys if key not in existing]
 
     def read[T](self, key: bytes, db: Table, decode: Callable[[bytes], T]) -> T | None:
         """Return the decoded value of a row, or None."""
@@ -355,6 +364,7 @@ class Transaction:
         """Open a child transaction. An exception discards its writes and their effect on the sums."""
         with environment.begin(write=True, parent=self.raw) as raw:
             child = Transaction(raw, self.tables, self._local, self.ledger)
+            child.written = self.written
             yield child
         for name, change in child._changes.items():
             self._changes[name] += change
@@ -363,6 +373,13 @@ class Transaction:
     def overlay(self) -> Transaction:
         """Return a transaction that reads through this one and keeps its writes in memory. It cannot be saved."""
         return Transaction(Overlay(self.raw), self.tables, self._local)
+
+    def digest(self) -> bytes:
+        """Return the digest of the state with this transaction's unsaved writes."""
+        ledger = Ledger(sums=self.ledger.sums.copy())
+        for name, change in self._changes.items():
+            ledger.add(name, change)
+        return ledger.digest()
 
     def save(self) -> None:
         """Add the writes so far to the ledger, and store it. Not for a child transaction."""
@@ -381,12 +398,16 @@ class Transaction:
 
     def _record(self, db: Table, key: bytes, change: int) -> None:
         self._changes[db.name] += change
+        if self.written is not None:
+            self.written[db].add(key)
         ledger = self.ledger if self._ledger is None else self._ledger
         if db.name == ledger.scrub_table and key <= ledger.scrub_key:
             self._scrub_change += change
 
     def _record_all(self, db: Table, keys: Sequence[bytes], changes: list[int]) -> None:
         self._changes[db.name] += sum(changes)
+        if self.written is not None:
+            self.written[db].update(keys)
         if db.name == self.ledger.scrub_table:
             self._scrub_change += sum(compress(changes, map(self.ledger.scrub_key.__ge__, keys)))
 

@@ -18,10 +18,10 @@ from tests.support.paths import ROOT
 from tests.support.raftlog.machine import Plan
 from tests.support.raftlog.simulator import Simulator
 
-EARLY_ACKNOWLEDGEMENT_SEEDS = (9, 14, 42, 138, 181, 184)
+EARLY_ACKNOWLEDGEMENT_SEEDS = (92, 131)
 STALE_READ_SEEDS = (1, 9, 14, 20, 25, 35)
 DEPOSED_LEADER_SEEDS = (1, 22, 31, 34)
-"""Seeds that fail without the respective guard. Pick new ones if the simulator's random draws change. About 3%, 11% and
+"""Seeds that fail without the respective guard. Pick new ones if the simulator's random draws change. About 2%, 11% and
 12% of seeds fail, respectively.
 """
 SEEDS = 6

@@ -163,7 +163,7 @@ class FailsAt:
     def applied_index(self, transaction: Any) -> int:
         return self.inner.applied_index(transaction)
 
-    def apply(self, transaction: Any, *, index: int, proposal: Any) -> Applied:
+    def apply(self, transaction: Any, *, index: int, proposal: Any, **hinting: Any) -> Applied:
         applied: Applied = self.inner.apply(transaction, index=index, proposal=proposal)
         if index == self.index:
             raise ZeroDivisionError("a broken invariant")

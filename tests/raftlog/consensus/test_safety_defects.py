@@ -253,7 +253,7 @@ class FailsOnce:
     def digest(self, transaction: Any) -> bytes:
         return self.inner.digest(transaction)
 
-    def apply(self, transaction: Any, *, index: int, proposal: Any) -> Applied:
+    def apply(self, transaction: Any, *, index: int, proposal: Any, **hinting: Any) -> Applied:
         applied: Applied = self.inner.apply(transaction, index=index, proposal=proposal)
         if index in self.failures:
             self.failures.remove(index)

@@ -100,7 +100,7 @@ class Slow(ChainApplier):
 
     bench: Bench
 
-    def apply(self, transaction: Any, *, index: int, proposal: Proposal | None) -> Applied:
+    def apply(self, transaction: Any, *, index: int, proposal: Proposal | None, **hinting: Any) -> Applied:
         self.bench.now += 0.01
         return super().apply(transaction, index=index, proposal=proposal)
 
@@ -162,7 +162,7 @@ def test_apply_budget_follows_commit_duration_up_to_a_limit(
 
 def _apply_everything(core: Core) -> None:
     while core.last_applied < core.commit_index:
-        core._apply(core._journal.entry(core.last_applied + 1))
+        core._apply(core._journal.entry(core.last_applied + 1), b"")
         core.last_applied += 1
 
 

@@ -47,7 +47,7 @@ class ChainApplier:
     def digest(self, transaction: Any) -> bytes:
         return self._get(transaction, b"digest", b"")
 
-    def apply(self, transaction: Any, *, index: int, proposal: Proposal | None) -> Applied:
+    def apply(self, transaction: Any, *, index: int, proposal: Proposal | None, **hinting: Any) -> Applied:
         assert index == self.applied_index(transaction) + 1
         self._put(transaction, b"index", index)
         if proposal is None:
