@@ -29,7 +29,11 @@ TURN_COST = 64
 """Work done for one team before the next team's turn, measured in runs created."""
 FEW_TICKS_MAX = 16
 """Queued rows up to which a team does not wait for the order on disk."""
-BELATED_EVERY = 8
+LATE_AFTER_MS = 5_000
+"""Age from which a tick is late. It is longer than a failover."""
+SORT_EVERY_MS = 1_000
+"""Further age that a tick may reach before the punctual ones are sorted again."""
+LATE_EVERY = 8
 """While punctual ticks wait, one in this many is a late one, so that overload cannot hold those back for ever."""
 PROMOTED_MAX = 256
 """Ticks that become urgent at a time, so that a whole burst does not lengthen one step."""
@@ -116,6 +120,9 @@ class DueQueue[Row: (DueTick, TimerDue)]:
     def __len__(self) -> int:
         return len(self.queued)
 
+    def has_row_before(self, at_ms: int) -> bool:
+        return any(heap[0][0] < at_ms for heap in self._heaps.values())
+
     def add(self, tick: Row) -> None:
         """Queue a tick, ignoring duplicates. If the team's queue is full, drop the tick unless it is the earliest."""
         if tick in self.queued:
@@ -167,45 +174,53 @@ class DueQueue[Row: (DueTick, TimerDue)]:
 
 
 class UrgentTicks:
-    """The ticks that are due soon or overdue. Those that an outage has left behind give way to the punctual ones."""
+    """The ticks that are due soon or overdue. Those that an outage or a backlog has left give way to the others."""
 
     def __init__(self) -> None:
-        self.belated_before_ms = 0
-        """The time before which ticks are late, which the caller sets before each step."""
-        self._punctual, self._belated = DueQueue[DueTick](), DueQueue[DueTick]()
+        self._late_before_ms = 0
+        self._punctual, self._late = DueQueue[DueTick](), DueQueue[DueTick]()
         self._taken = 0
         self.charge = self._punctual.charge
         """Charges the queue of the tick that was taken last."""
 
     def __len__(self) -> int:
-        return len(self._punctual.queued) + len(self._belated.queued)
+        return len(self._punctual.queued) + len(self._late.queued)
 
     def __contains__(self, tick: DueTick) -> bool:
-        return tick in self._punctual.queued or tick in self._belated.queued
+        return tick in self._punctual.queued or tick in self._late.queued
 
     @property
     def has_overflowed(self) -> bool:
-        return self._punctual.has_overflowed or self._belated.has_overflowed
+        return self._punctual.has_overflowed or self._late.has_overflowed
 
     def forget_overflow(self) -> None:
-        self._punctual.has_overflowed = self._belated.has_overflowed = False
+        self._punctual.has_overflowed = self._late.has_overflowed = False
+
+    def advance(self, now_ms: int) -> None:
+        """Move the ticks that have become late while they waited. Call this before each step."""
+        self._late_before_ms = now_ms - LATE_AFTER_MS
+        if self._punctual.has_row_before(self._late_before_ms - SORT_EVERY_MS):
+            mixed, self._punctual = self._punctual, DueQueue[DueTick]()
+            self._punctual.has_overflowed = mixed.has_overflowed
+            for tick in sorted(mixed.queued):
+                self.add(tick)
 
     def add(self, tick: DueTick) -> None:
         """Queue a tick that is not queued yet."""
-        (self._belated if tick.due_ms < self.belated_before_ms else self._punctual).add(tick)
+        (self._late if tick.due_ms < self._late_before_ms else self._punctual).add(tick)
 
-    def hold_belated(self, *, is_held: bool) -> None:
+    def hold_late(self, *, is_held: bool) -> None:
         """Keep back the late ticks of the teams that have many, or let them go on."""
-        self._belated.holds_slices = is_held
+        self._late.holds_slices = is_held
 
     def can_pop(self) -> bool:
-        return bool(self._punctual.queued) or self._belated.can_pop()
+        return bool(self._punctual.queued) or self._late.can_pop()
 
     def pop(self) -> DueTick:
         """Remove the next tick. The caller must `charge` its cost."""
         self._taken += 1
-        is_belated = not self._punctual.queued or (self._taken % BELATED_EVERY == 0 and self._belated.can_pop())
-        queue = self._belated if is_belated else self._punctual
+        is_late = not self._punctual.queued or (self._taken % LATE_EVERY == 0 and self._late.can_pop())
+        queue = self._late if is_late else self._punctual
         self.charge = queue.charge
         return queue.pop()
 

@@ -68,7 +68,7 @@ BACKLOG_FIRE_RUNS_MAX = 8
 BACKLOG_MS = 1_000
 """The least delay before firing more ticks of a job that already has enough runs waiting."""
 SLOT_WAIT_MS, SLOT_WAIT_EVERY_MS = 4_000, 5_000
-"""The longest wait of belated ticks for free slots, and the time from one wait to the next. One team's attempts can
+"""The longest wait of late ticks for free slots, and the time from one wait to the next. One team's attempts can
 fill the slots for hours.
 """
 ERROR_DELAY_MS = 60_000
@@ -328,14 +328,14 @@ class Ticker:
             return []
         horizon_ms = self._look_ahead.horizon_ms
         self._queue.urgent_until_ms = now_ms + TURNS_WITHIN_MS
-        self._queue.urgent.belated_before_ms = now_ms - BELATED_AFTER_MS
+        self._queue.urgent.advance(now_ms)
         if self._pending:
             self._revisit(now_ms, view)
         self._scan(now_ms, horizon_ms, view, owned)
         if not self.is_yielding:
             self._scan_bursts(view, owned)
         self._has_backlog = bool(self._queue) and view.outstanding_runs() >= BACKLOG_RUNS
-        self._queue.urgent.hold_belated(is_held=self._waits_for_slots(now_ms, view))
+        self._queue.urgent.hold_late(is_held=self._waits_for_slots(now_ms, view))
         fires: list[Fire] = []
         deadline_s = self._monotonic() + STEP_S
         while self._has_tick_to_fire() and self._may_fire():
@@ -351,7 +351,7 @@ class Ticker:
         return fires
 
     def _waits_for_slots(self, now_ms: int, view: ReadView) -> bool:
-        """Return whether belated ticks should stay unfired, because their runs would only lengthen the ready queue.
+        """Return whether late ticks should stay unfired, because their runs would only lengthen the ready queue.
 
         Teams take turns for each slot, so a long queue would be claimed and finished out of its order on disk.
         """
@@ -491,7 +491,8 @@ class Ticker:
         """
         if not self._has_backlog or (plan.timeline.ticks.shortest_gap_s or inf) >= DEFERRED_GAP_S:
             return False
-        return view.is_tick_waiting(job_id, plan.timeline.due_until_ms(self._past_ms - WAITED_MS))
+        since_ms = self._past_ms - WAITED_MS
+        return view.is_tick_waiting(job_id, plan.timeline.due_until_ms(since_ms), claimed_by_ms=since_ms)
 
     def _is_excused(self, view: ReadView, plan: Plan, tick: DueTick) -> bool:
         """Return whether a tick is beyond its grace period, but must run because only Horae has delayed it."""

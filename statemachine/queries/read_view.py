@@ -418,14 +418,16 @@ class ReadView(TableReader):
         rows = self.job_rows(job_id).ticks_until(until_ms)
         return next((self.run(run_id) for _, run_id, _ in rows), None)
 
-    def is_tick_waiting(self, job_id: str, until_ms: int) -> bool:
-        """Return whether the run of the job's last tick up to `until_ms` is unstarted and waits only for a node."""
+    def is_tick_waiting(self, job_id: str, until_ms: int, claimed_by_ms: int = TIME_MS_MAX) -> bool:
+        """Return whether the run of the job's last tick up to `until_ms` is unstarted and waits only for a node.
+
+        A run that was claimed after `claimed_by_ms` does not count: it has probably run, and its report is on its way.
+        """
         run = self.last_tick_run(job_id, until_ms)
-        return (
-            run is not None
-            and run.state in _UNSTARTED
-            and not (run.parked or run.waits_for is WaitsFor.GROUP or run.destination_wait or run.has_started)
-        )
+        if run is None or (run.state is RunState.CLAIMED and (run.claimed_ms or 0) > claimed_by_ms):
+            return False
+        is_held = run.parked or run.waits_for is WaitsFor.GROUP or run.destination_wait
+        return run.state in _UNSTARTED and not (is_held or run.has_started)
 
     def timers_until(
         self, horizon_ms: int, limit: int | None = None, after: DuePlace | None = None

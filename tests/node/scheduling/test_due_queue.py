@@ -107,10 +107,13 @@ def test_a_queue_that_one_team_has_filled_takes_the_tick_of_another(monkeypatch:
     assert "S" in [tick.job_id for tick in drain(queue, 11, cost=TURN_COST)[:2]]
 
 
-def test_ticks_that_an_outage_has_left_give_way_but_are_not_starved() -> None:
+@pytest.mark.parametrize("queued_ms", [0, 100_000])
+def test_late_ticks_give_way_but_are_not_starved(queued_ms: int) -> None:
     queue = TickQueue()
-    queue.urgent_until_ms, queue.urgent.belated_before_ms = 100_000, 40_000
+    queue.urgent_until_ms = 100_000
+    queue.urgent.advance(queued_ms)
     for due_ms, number in product((10, 100_000), range(70)):
         queue.add(DueTick(due_ms, 0, f"{due_ms}-{number}", 1, "t", 0))
+    queue.urgent.advance(100_000)
     is_late = [tick.due_ms == 10 for tick in drain(queue, 100_000)]
     assert (sum(is_late[:80]), is_late[80:]) == (10, [True] * 60)

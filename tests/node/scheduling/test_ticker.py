@@ -126,9 +126,9 @@ def fire_for(one: Ticker, state: State, duration_ms: int) -> int:
 
 @pytest.mark.parametrize(
     ("ready_runs", "held_due", "late_ms", "fired"),
-    [(1, 1792, 61_000, 1), (0, 1792, 61_000, 101), (9_999, 1791, 61_000, 101), (1, 1792, 59_000, 101)],
+    [(1, 1792, 6_000, 1), (0, 1792, 6_000, 101), (9_999, 1791, 6_000, 101), (1, 1792, 4_000, 101)],
 )
-def test_a_belated_backlog_waits_for_free_slots(ready_runs: int, held_due: int, late_ms: int, fired: int) -> None:
+def test_a_late_backlog_waits_for_free_slots(ready_runs: int, held_due: int, late_ms: int, fired: int) -> None:
     state, one = backlog_of(100, "0 * * * *", BEGIN_MS - late_ms), ticker()
     state.add(replace(job_of("small", "0 * * * *"), team="blue"), BEGIN_MS - late_ms)
     state.ready_runs, state.held_due = ready_runs, held_due
@@ -153,7 +153,7 @@ def test_a_backlog_is_not_read_again_while_it_is_fired() -> None:
 
 def test_deferred_ticks_are_checked_at_a_bounded_rate() -> None:
     state, one = backlog_of(3_000, "@every 1s", BEGIN_MS), ticker()
-    vars(state).update(outstanding_runs=lambda: BACKLOG_RUNS, is_tick_waiting=lambda *_: True)
+    vars(state).update(outstanding_runs=lambda: BACKLOG_RUNS, is_tick_waiting=lambda *_, **__: True)
     assert fire_for(one, state, 5_000) == 0
     assert state.reads < 3_000 + 5 * 500
     del state.is_tick_waiting
@@ -163,7 +163,7 @@ def test_deferred_ticks_are_checked_at_a_bounded_rate() -> None:
 @pytest.mark.parametrize(("expression", "fired"), [("*/30 * * * *", 0), ("0 * * * *", 1), ("0 2 * * *", 1)])
 def test_only_frequent_jobs_are_deferred(expression: str, fired: int) -> None:
     state = backlog_of(1, expression, BEGIN_MS)
-    vars(state).update(outstanding_runs=lambda: BACKLOG_RUNS, is_tick_waiting=lambda *_: True)
+    vars(state).update(outstanding_runs=lambda: BACKLOG_RUNS, is_tick_waiting=lambda *_, **__: True)
     assert fire_for(ticker(), state, 250) == fired
 
 
@@ -171,7 +171,7 @@ def test_ticks_that_overflowed_do_not_wait_for_deferred_ones(monkeypatch: pytest
     monkeypatch.setattr("node.scheduling.due_queue.TEAM_TICKS_MAX", 1_000)
     state = backlog_of(1_000, "@every 1s", BEGIN_MS)
     state.add(job_of("last", "@every 1h"), BEGIN_MS)
-    vars(state).update(outstanding_runs=lambda: BACKLOG_RUNS, is_tick_waiting=lambda job_id, _: job_id != "last")
+    vars(state).update(outstanding_runs=lambda: BACKLOG_RUNS, is_tick_waiting=lambda job_id, *_, **__: job_id != "last")
     assert fire_for(ticker(), state, 1_500) == 1
 
 

@@ -77,6 +77,7 @@ def test_tick_is_waiting_once_it_has_an_unstarted_run(owned: Driver) -> None:
     with owned.read_view() as view:
         assert view.is_tick_waiting("A", due_ms)
         assert not view.is_tick_waiting("A", due_ms - 1)
+        assert [view.is_tick_waiting("A", due_ms, claimed_by_ms=NOW_MS - ms) for ms in (0, 1)] == [True, False]
 
 
 def test_owned_buckets_are_listed_with_their_epochs(owned: Driver) -> None:

@@ -46,7 +46,7 @@ class State:
     def session(self, node: str) -> Any:
         return SimpleNamespace(slots=2048, held_due=self.held_due)
 
-    def is_tick_waiting(self, job_id: str, until_ms: int) -> bool:
+    def is_tick_waiting(self, job_id: str, until_ms: int, claimed_by_ms: int) -> bool:
         return False
 
     def last_tick_run(self, job_id: str, until_ms: int) -> Any:
