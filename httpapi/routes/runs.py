@@ -137,7 +137,7 @@ async def list_nodes(api: Scheduler, run_id: str, page: Paging) -> web.Response:
     return run_page_response(api, await api.runs.list_nodes(run, **page))
 
 
-@route.read("/v1/runs", RUN_PAGE, role="viewer", scope=scopes.in_handler, errors=(404,))
+@route.read("/v1/runs", RUN_PAGE, role="viewer", scope=scopes.in_handler, errors=(404, 422))
 async def search(
     api: Scheduler,
     states: StateFilter,
