@@ -125,6 +125,7 @@ class Runner:
         self._burst_until_s = float("-inf")
         self._in_burst = False
         self._right_of_way = right_of_way or RightOfWay(clock.monotonic)
+        self._results_first = RightOfWay(clock.monotonic)
         self.leases = AttemptLeases(config, executors)
         self._reporter = Reporter(log, self._on_response, timeout_s=config.propose_timeout_s)
         http_slots = {"http": config.connections_max} if config.connections_max < config.slots else {}
@@ -182,8 +183,8 @@ class Runner:
 
     @property
     def is_reporting_burst(self) -> bool:
-        """Whether more results wait for the log than the node has slots. They would be repeated after a crash."""
-        return len(self._reporter) > max(self._config.slots, BURST_STARTS)
+        """Whether a sent burst's results should go first for now. Their calls would be repeated after a crash."""
+        return self._results_first.is_held
 
     def may_start(self) -> bool:
         """Return whether the lease allows an attempt to start now."""
@@ -307,6 +308,8 @@ class Runner:
             self._burst_starts, self._burst_until_s = 0, now_s + 1
         self._in_burst = now_s < self._burst_until_s and not self._keeper.shutting_down and self.may_start()
         self._right_of_way.update(is_sending=self._in_burst)
+        has_burst_results = len(self._reporter) > max(self._config.slots, BURST_STARTS)  # Due claims are fewer.
+        self._results_first.update(is_sending=has_burst_results and not self._in_burst)
 
     def _return_blocked(self, now_s: float) -> None:
         """Withdraw the claims that have no slot, because another node may be free. A burst fills those too.

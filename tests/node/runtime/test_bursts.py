@@ -105,7 +105,7 @@ def test_results_are_held_until_the_burst_has_been_sent(cluster: MemoryCluster) 
     assert succeeded(cluster) == 30
 
 
-def test_later_bursts_wait_until_the_results_of_this_one_are_committed(cluster, monkeypatch) -> None:
+def test_later_bursts_wait_a_limited_time_for_the_results_of_this_one(cluster, monkeypatch) -> None:
     async def hang(*arguments) -> None:
         await asyncio.Event().wait()
 
@@ -117,6 +117,8 @@ def test_later_bursts_wait_until_the_results_of_this_one_are_committed(cluster, 
     monkeypatch.setattr(runtime.runner._reporter, "_report", hang)
     run_until(cluster, DUE_S + 5)
     assert len(cluster.attempts) == 30 and runtime._ticks._ticker.is_yielding
+    cluster.run(11)
+    assert not runtime._ticks._ticker.is_yielding
 
 
 @pytest.mark.parametrize(("starts_s", "ends_s"), [(DUE_S - 2, DUE_S - 2), (DUE_S + 1, DUE_S + 3)])
