@@ -66,8 +66,8 @@ class RaftConfig:
     """Unacknowledged bytes per follower above which it gets no hints, so that a slow link carries only entries."""
     hints_kept_bytes_max: int = 16 * MIB
     """Maximum size of the hints that a follower keeps for entries that it has not applied."""
-    hint_wait_s: float = 1.0
-    """Duration of an apply or commit after which a leader lets its followers apply ahead of it, without hints."""
+    hint_wait_s: float = 2.0
+    """Time for which a committed entry may wait for the leader's apply, before followers apply ahead without hints."""
     result_bytes_max: int = MIB
     """Maximum size of the replies that the leader sends back for a forwarded proposal. Larger replies are not sent: the
     proposing node gets them when it applies the entry itself.

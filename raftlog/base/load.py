@@ -32,7 +32,7 @@ class Load(NamedTuple):
 
 
 class ApplyLag:
-    """A meter for the age of the oldest entry that a follower knows to be committed and has not applied."""
+    """A meter for the age of the oldest entry that a node knows to be committed and has not applied."""
 
     MARKS_MAX: Final = 4_096
 

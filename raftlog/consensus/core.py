@@ -10,6 +10,7 @@ from typing import Final
 
 from raftlog.base.errors import LogFatalError, MessageRejected
 from raftlog.base.interface import STUCK_COMMIT_S, Role
+from raftlog.base.load import ApplyLag
 from raftlog.base.messages import (
     AppendEntries,
     AppendResponse,
@@ -45,8 +46,7 @@ class Core(ConfChanges):
         self._take_envelopes = dependencies.take_envelopes
         self._responses = ResponseBuffer()
         self._hints = Hints()
-        self._unhinted_index = 0
-        """The commit index up to which followers may apply ahead of this leader."""
+        self._apply_lag = ApplyLag()
         self._request_seq = 0
         self._active_index, self._idle_at = 0, inf
         self.last_applied = applied_index
@@ -90,8 +90,9 @@ class Core(ConfChanges):
         return self.is_leader() and bool(self.connected)
 
     def _announced_index(self) -> int:
-        """Return the commit index for the followers. They learn of a commit only when its entry's hint can go along."""
-        return max(self.last_applied, self._unhinted_index)
+        """Return the commit index for the followers. They wait for each entry's hint, but not for a slow leader."""
+        is_slow = self._apply_lag.seconds(self.last_applied, self._clock()) >= self._config.hint_wait_s
+        return self.commit_index if is_slow else self.last_applied
 
     # Read index.
 
@@ -185,8 +186,6 @@ class Core(ConfChanges):
         """As leader, send heartbeats, or step down without a quorum or after waiting too long for the disk."""
         if self.is_leader() and (waited_s >= STUCK_COMMIT_S or not self.has_quorum()):
             self._step_down()
-        if waited_s >= self._config.hint_wait_s:
-            self._unhinted_index = self.commit_index
         if self.is_leader() and self._clock() > self.heartbeat_deadline:
             self._broadcast_append()
         self._advance_transfer()
@@ -400,6 +399,7 @@ class Core(ConfChanges):
         if self.last_applied == self.commit_index:
             self._hints.take_all()  # A snapshot has covered their entries.
             return
+        self._apply_lag.on_commit_index(self.commit_index, self._clock())
         slice_s = min(max(self._config.apply_slice_s, self.last_commit_s), self._config.apply_slice_max_s)
         slice_end = self._clock() + slice_s
         while self.last_applied < self.commit_index:

@@ -69,12 +69,18 @@ def test_a_follower_that_is_behind_gets_only_the_hints_that_fit(make_bench, limi
     assert len(set(bench.digests().values())) == 1
 
 
+def test_followers_do_not_wait_for_a_leader_with_a_backlog(make_bench):
+    bench = make_bench(hint_wait_s=0.1)
+    bench.settle()
+    assert bench.appliers["n2"].hints == [b"%10d" % seq for seq in range(1, 7)] + [b""] * (ENTRIES - 6)
+
+
 def test_followers_do_not_wait_for_a_leader_with_a_slow_disk(make_bench):
-    bench = make_bench()
+    bench = make_bench(hint_wait_s=0.5)
     commit_on_leader(bench)
     leader = bench.nodes["n1"]
     leader.step()
-    for _ in range(11):
+    for _ in range(7):
         bench.now += 0.11
         for peer, message in leader.step_during_commit().immediate:
             bench.inject("n1", peer, message)
