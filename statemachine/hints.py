@@ -1,7 +1,7 @@
 """Hints: the rows that the leader's apply of an entry changed, which a follower stores instead of executing the entry.
 
-A hint is not logged, and a follower never needs one. It keeps the rows only if its digest then equals the leader's, so
-a replica that differs, or that had other values in those rows, still executes the entry and is found out.
+A hint is not logged, and a follower never needs one. It keeps the rows only if its digest equals the leader's both
+before and after them. Replicas that differ therefore go on executing, until the difference is found.
 """
 
 from collections.abc import Sequence
@@ -31,8 +31,8 @@ class Hint(msgspec.Struct, array_like=True):
     """The effects of one entry. A build that cannot decode them executes the entry."""
 
     tables: list[_TableChanges]
-    digest: bytes
-    """The digest of the state after the entry."""
+    digest_before: bytes
+    digest_after: bytes
     replies: Sequence[bytes]
     events: Sequence[Event]
 
@@ -46,7 +46,7 @@ _decode = msgspec.msgpack.Decoder(Hint).decode
 
 
 def make_hint(transaction: Transaction, index: int, replies: Sequence[bytes], events: Sequence[Event]) -> bytes:
-    """Return the hint for an entry whose writes `transaction` has tracked, or b"" if it should be executed."""
+    """Return the hint for an entry whose writes are tracked and not yet saved, or b"" if it should be executed."""
     assert transaction.written is not None
     if index % EXECUTED_EVERY == 0 or sum(map(len, transaction.written.values())) < ROWS_MIN:
         return b""
@@ -54,19 +54,22 @@ def make_hint(transaction: Transaction, index: int, replies: Sequence[bytes], ev
         _TableChanges(table.name, *transaction.split_existing(sorted(keys), db=table))
         for table, keys in transaction.written.items()
     ]
-    return zstd.compress(_encode(Hint(tables, transaction.digest(), replies, events)), COMPRESSION_LEVEL)
+    hint = Hint(tables, transaction.ledger.digest(), transaction.digest(), replies, events)
+    return zstd.compress(_encode(hint), COMPRESSION_LEVEL)
 
 
 def store_hint(environment: Any, transaction: Transaction, data: bytes) -> Hint | None:
     """Store the rows of a hint and return it. Return None, and change nothing, if the entry must be executed."""
     with suppress(_DigestDiffers, zstd.ZstdError, msgspec.DecodeError), transaction.nested(environment) as child:
         hint = _decode(zstd.decompress(data))
+        if child.digest() != hint.digest_before:
+            raise _DigestDiffers
         for changes in hint.tables:
             table = getattr(child.tables, changes.name)
             child.expect((key for key, _ in changes.written), db=table)
             child.delete_all(changes.deleted, db=table)
             child.put_all(changes.written, db=table)
-        if child.digest() != hint.digest:
+        if child.digest() != hint.digest_after:
             raise _DigestDiffers
         return hint
     return None

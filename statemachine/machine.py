@@ -280,10 +280,10 @@ class Machine:
             return Applied(stored.replies, stored.events)
         state.written = defaultdict(set) if makes_hint else None
         applied = self._execute_entry(state, index, proposal)
+        if state.written is not None:
+            applied = applied._replace(hint=make_hint(state, index, applied.replies, applied.events))
         state.save()
-        if state.written is None:
-            return applied
-        return applied._replace(hint=make_hint(state, index, applied.replies, applied.events))
+        return applied
 
     def _execute_entry(self, transaction: Transaction, index: int, proposal: Proposal | None) -> Applied:
         tables = transaction.tables

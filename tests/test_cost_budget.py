@@ -67,8 +67,8 @@ def test_bulk_operations_count_every_row(tmp_path: Path) -> None:
         assert len(list(transaction.cursor(table))) == 7
         transaction.drop(table, delete=False)
         assert row_counts - before == {WRITES: 14, READS: 7}
-        with pytest.raises(AttributeError, match="getmulti"):
-            transaction.cursor(table).getmulti([b"0"])
+        with pytest.raises(AttributeError, match="iterprev"):
+            transaction.cursor(table).iterprev()
     environment.close()
 
 

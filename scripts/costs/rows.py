@@ -84,6 +84,10 @@ class _Cursor(_Wrapper):
         row_counts[WRITES] += consumed
         return consumed, added
 
+    def getmulti(self, keys: list[bytes]) -> Any:
+        row_counts[READS] += len(keys)
+        return self.raw.getmulti(keys)
+
     def iternext(self, **kwargs: Any) -> Iterator[Any]:
         for row in self.raw.iternext(**kwargs):
             row_counts[READS] += 1

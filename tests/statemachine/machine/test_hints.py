@@ -72,11 +72,10 @@ def test_only_a_large_entry_has_a_hint():
 def test_a_follower_executes_an_entry_whose_hint_does_not_fit(fault, executed):
     with replicas() as (leader, follower), scratch_driver() as reference:
         with leader.machine.begin(write=True) as transaction:
-            results = transaction.tables.results
+            results, key = transaction.tables.results, b"n1\0" + bytes(16)  # The entry deletes this row.
             if fault == "another state":
-                transaction.put(b"n2", b"a row", db=results)
+                transaction.put(key, b"a row", db=results)
             elif fault == "an outdated row":  # The sums do not have it, as after a write that the disk lost.
-                key = b"n1\0" + bytes(16)
                 transaction.raw.put(key, results.seal(key, b"old"), db=results.handle)
         hint = apply(leader, CREATES, makes_hint=True).hint
         hint = {"not compressed": b"text", "another format": hints.zstd.compress(b"\x01")}.get(fault, hint)
