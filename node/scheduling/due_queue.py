@@ -178,7 +178,8 @@ class UrgentTicks:
 
     def __init__(self) -> None:
         self._late_before_ms = 0
-        self._punctual, self._late = DueQueue[DueTick](), DueQueue[DueTick]()
+        self._punctual = DueQueue[DueTick]()
+        self._late = DueQueue[DueTick]()
         self._taken = 0
         self.charge = self._punctual.charge
         """Charges the queue of the tick that was taken last."""

@@ -424,7 +424,9 @@ class ReadView(TableReader):
         A run that was claimed after `claimed_by_ms` does not count: it has probably run, and its report is on its way.
         """
         run = self.last_tick_run(job_id, until_ms)
-        if run is None or (run.state is RunState.CLAIMED and (run.claimed_ms or 0) > claimed_by_ms):
+        if run is None:
+            return False
+        if run.state is RunState.CLAIMED and (run.claimed_ms or 0) > claimed_by_ms:
             return False
         is_held = run.parked or run.waits_for is WaitsFor.GROUP or run.destination_wait
         return run.state in _UNSTARTED and not (is_held or run.has_started)

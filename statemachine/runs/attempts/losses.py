@@ -128,7 +128,9 @@ def _is_first_guess(run: Run, attempt: Attempt) -> bool:
     A node that dies in a burst holds tens of thousands of those. With a commit before each start, their destinations
     would get only one window of calls in each round trip of the log.
     """
-    return not run.losses and attempt.started_ms is None and reason_code(attempt.detail or "") in _SESSION_ENDED
+    has_session_ended = reason_code(attempt.detail or "") in _SESSION_ENDED
+    is_guess = has_session_ended and attempt.started_ms is None
+    return is_guess and not run.losses
 
 
 def _cause(ctx: ApplyContext, run: Run) -> LossCause:
