@@ -19,7 +19,7 @@ REST_RATIO_MAX = 5
 class RightOfWay:
     """The pace of one node's other work.
 
-    It is *held* while the node sends a burst. It is then free for as long, so holds take at most half of its time.
+    It is *held* while a burst needs the node. It is then free for as long, so holds take at most half of its time.
     """
 
     def __init__(self, monotonic: Callable[[], float], load: Callable[[], Load] = Load) -> None:
@@ -34,15 +34,15 @@ class RightOfWay:
     def is_held(self) -> bool:
         return not self._is_free.is_set()
 
-    def update(self, *, is_sending: bool) -> None:
-        """Note whether the node is starting a burst. The runner calls this in each of its steps."""
+    def update(self, *, is_needed: bool) -> None:
+        """Note whether a burst needs the node. The runner calls this in each of its steps."""
         now_s = self._monotonic()
         held_s = now_s - self._held_from_s
         if self.is_held:
-            if not is_sending or held_s >= HOLD_MAX_S:
+            if not is_needed or held_s >= HOLD_MAX_S:
                 self._is_free.set()
                 self._free_until_s = now_s + held_s
-        elif is_sending and now_s >= self._free_until_s:
+        elif is_needed and now_s >= self._free_until_s:
             self._is_free.clear()
             self._held_from_s = now_s
 

@@ -307,9 +307,9 @@ class Runner:
         if self._burst_starts >= BURST_STARTS:
             self._burst_starts, self._burst_until_s = 0, now_s + 1
         self._in_burst = now_s < self._burst_until_s and not self._keeper.shutting_down and self.may_start()
-        self._right_of_way.update(is_sending=self._in_burst)
+        self._right_of_way.update(is_needed=self._in_burst)
         has_burst_results = len(self._reporter) > max(self._config.slots, BURST_STARTS)  # Due claims are fewer.
-        self._results_first.update(is_sending=has_burst_results and not self._in_burst)
+        self._results_first.update(is_needed=has_burst_results and not self._in_burst)
 
     def _return_blocked(self, now_s: float) -> None:
         """Withdraw the claims that have no slot, because another node may be free. A burst fills those too.

@@ -39,7 +39,6 @@ from node.scheduling.look_ahead import LookAhead
 from node.scheduling.releases import ReleaseResult, Releases
 from raftlog.base.load import BATCHES_MAX, Load
 from statemachine.model.clock import is_clock_skewed
-from statemachine.model.fair_share import headroom
 from statemachine.model.grace import BELATED_AFTER_MS, grace_ms
 from statemachine.model.limits import OUTAGE_MIN_MS
 from statemachine.model.records import BUCKETS, Downtime, Interruption, Job, Scheduling, SkipReason
@@ -67,6 +66,8 @@ BACKLOG_FIRE_RUNS_MAX = 8
 """Runs that one Fire creates for a job during a backlog."""
 BACKLOG_MS = 1_000
 """The least delay before firing more ticks of a job that already has enough runs waiting."""
+LATE_SLOT_SHARE = 0.5
+"""The share of the node's slots above which late ticks wait. The Fires in flight take most of the others."""
 SLOT_WAIT_MS, SLOT_WAIT_EVERY_MS = 4_000, 5_000
 """The longest wait of late ticks for free slots, and the time from one wait to the next. One team's attempts can
 fill the slots for hours.
@@ -168,7 +169,7 @@ class Ticker:
         one wrong clock cannot cause a misfire.
         """
         self._short_of_slots_ms: int | None = None
-        """The time since which the ready queue has been waiting for slots."""
+        """The time since which late ticks have been waiting for slots."""
         self._records_in_flight = 0
         self._pending: set[TickKey] = set()
         """The ticks that scans ignore: those in flight, in `_unapplied` and in `_postponed`."""
@@ -351,9 +352,10 @@ class Ticker:
         return fires
 
     def _waits_for_slots(self, now_ms: int, view: ReadView) -> bool:
-        """Return whether late ticks should stay unfired, because their runs would only lengthen the ready queue.
+        """Return whether late ticks should stay unfired, because their runs would fill the slots.
 
-        Teams take turns for each slot, so a long queue would be claimed and finished out of its order on disk.
+        Teams then take turns for each slot. A punctual team would get no more than each team with a backlog, and the
+        ready queue would be claimed and finished out of its order on disk.
         """
         if not self._queue.urgent or not _is_short_of_slots(view, self._node):
             self._short_of_slots_ms = None
@@ -514,9 +516,8 @@ class Ticker:
 
 
 def _is_short_of_slots(view: ReadView, node: str) -> bool:
-    """Return whether runs are in the ready queue while the node is full. They also wait there for a quota or a tag."""
-    session = view.session(node) if any(view.queue_depth()) else None
-    return session is not None and 0 < session.slots - headroom(session.slots) <= session.held_due
+    session = view.session(node)
+    return session is not None and session.held_due > session.slots * LATE_SLOT_SHARE
 
 
 def _is_excused_by_conversion(job: Job, release_ms: int, now_ms: int, downtime: Downtime | None) -> bool:

@@ -8,12 +8,12 @@ from node.base.right_of_way import HOLD_MAX_S, RightOfWay
 from raftlog.base.load import Load
 
 
-def held_seconds(is_sending_at, seconds):
+def held_seconds(is_needed_at, seconds):
     """Return the whole seconds at which other work is held."""
     now_s, held = 0, []
     way = RightOfWay(lambda: now_s)
     for now_s in range(seconds):
-        way.update(is_sending=is_sending_at(now_s))
+        way.update(is_needed=is_needed_at(now_s))
         if way.is_held:
             held.append(now_s)
     return held
@@ -35,12 +35,12 @@ def test_bursts_with_short_gaps_leave_it_half_of_the_time(period_s):
 async def test_waiting_ends_with_the_burst():
     way = RightOfWay(lambda: 0.0)
     await way.wait()
-    way.update(is_sending=True)
+    way.update(is_needed=True)
     waiting = asyncio.create_task(way.wait())
     for _ in range(5):
         await asyncio.sleep(0)
     assert not waiting.done()
-    way.update(is_sending=False)
+    way.update(is_needed=False)
     await waiting
 
 

@@ -268,7 +268,7 @@ async def test_the_scan_rests_under_lag_and_in_a_burst_but_not_for_ever(
     loop = LeaderLoop(NodeContext(CONFIG, idle.log, idle.reader, idle.clock, way))
     for second in range(18):
         idle.clock.ahead_s += 1.001
-        way.update(is_sending=second < held_s)
+        way.update(is_needed=second < held_s)
         renew(idle)
         await run_step(loop)
     assert len(scanned) == scans

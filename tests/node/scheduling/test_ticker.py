@@ -124,14 +124,11 @@ def fire_for(one: Ticker, state: State, duration_ms: int) -> int:
     return items
 
 
-@pytest.mark.parametrize(
-    ("ready_runs", "held_due", "late_ms", "fired"),
-    [(1, 1792, 6_000, 1), (0, 1792, 6_000, 101), (9_999, 1791, 6_000, 101), (1, 1792, 4_000, 101)],
-)
-def test_a_late_backlog_waits_for_free_slots(ready_runs: int, held_due: int, late_ms: int, fired: int) -> None:
+@pytest.mark.parametrize(("held_due", "late_ms", "fired"), [(1025, 6_000, 1), (1024, 6_000, 101), (2048, 4_000, 101)])
+def test_a_late_backlog_leaves_slots_for_other_teams(held_due: int, late_ms: int, fired: int) -> None:
     state, one = backlog_of(100, "0 * * * *", BEGIN_MS - late_ms), ticker()
     state.add(replace(job_of("small", "0 * * * *"), team="blue"), BEGIN_MS - late_ms)
-    state.ready_runs, state.held_due = ready_runs, held_due
+    state.held_due = held_due
     step = one.step(BEGIN_MS, state, OWNED)
     assert (len(items_of(step)), step.more) == (fired, False)
     assert ("small", BEGIN_MS - late_ms) in items_of(step)
@@ -139,7 +136,7 @@ def test_a_late_backlog_waits_for_free_slots(ready_runs: int, held_due: int, lat
 
 def test_slots_that_stay_full_hold_a_backlog_for_a_limited_time() -> None:
     state, one = backlog_of(100, "0 * * * *", BEGIN_MS - 3_600_000), ticker()
-    state.ready_runs, state.held_due = 1, 2048
+    state.held_due = 2048
     passed_ms = (0, SLOT_WAIT_MS - 1, SLOT_WAIT_MS)
     assert [len(items_of(one.step(BEGIN_MS + ms, state, OWNED))) for ms in passed_ms] == [0, 0, 100]
 

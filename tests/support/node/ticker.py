@@ -30,7 +30,7 @@ class State:
         self.epochs: dict[int, int] = {0: 1, 1: 1}
         self.runs: dict[str, list[FireRun]] = {}
         self.skips: dict[str, list[FireSkip]] = {}
-        self.reads = self.ready_runs = self.held_due = 0
+        self.reads = self.held_due = 0
         self.clock: int | None = None
         self.past_outages: list[Interruption] = []
 
@@ -39,9 +39,6 @@ class State:
 
     def outstanding_runs(self) -> int:
         return 0
-
-    def queue_depth(self) -> list[int]:
-        return [self.ready_runs]
 
     def session(self, node: str) -> Any:
         return SimpleNamespace(slots=2048, held_due=self.held_due)
