@@ -64,7 +64,8 @@ class BulkOperation:
 
     async def _try_all(self, client: AsyncClient, jobs: Sequence[Json]) -> None:
         results = await try_steps(client, list(map(self._step, jobs)))
-        self._items += [{**_item(job, self.result), **effects_of(one)} for job, one in zip(jobs, results, strict=True)]
+        for job, result in zip(jobs, results, strict=True):
+            self._record(job, result)
 
     async def _change_all(self, client: AsyncClient, jobs: Sequence[Json]) -> None:
         remaining = iter(jobs)
@@ -76,7 +77,8 @@ class BulkOperation:
     def _record(self, job: Json, result: StepResult) -> None:
         rejection = rejection_of(result)
         if rejection is None:
-            self._items.append({**_item(job, self.result, effective=result["effective"]), **effects_of(result)})
+            item = _item(job, self.result, effective=result.get("effective", True))  # A dry run does not report it.
+            self._items.append({**item, **effects_of(result)})
         elif not isinstance(rejection, NoQuorum):  # Its outcome is unknown, so it counts as not confirmed.
             self._items.append(_item(job, "failed", error=format_rejection(rejection)))
 

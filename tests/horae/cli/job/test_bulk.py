@@ -44,6 +44,13 @@ def test_selection(horae: Horae, server: Server, jobs: None) -> None:
         assert resumed == {name: "resumed" if name in names else "unchanged" for name in "abc"}
 
 
+def test_dry_run_fails_where_the_command_would(horae: Horae, jobs: None) -> None:
+    command = ("job", "pause", "-l", "env=prod", "--until", "2020-01-01T00:00:00Z")
+    tried, made = horae(*command, "--dry-run", exit_code=1), horae(*command, exit_code=1)
+    assert results(tried) == {"a": "failed", "b": "failed"}
+    assert tried.stderr == made.stderr
+
+
 def test_unclear_selection_changes_nothing(horae: Horae, server: Server, jobs: None) -> None:
     selectors = ["''", "' '", "env=prod,", "env!=prod", "'!env'", "'env in (prod,test)'", "'n>1'", "=prod"]
     others = ["", "''", "--team red", "--all --team ''", "a -l env", "--all -l env", "a b --version 1"]
