@@ -15,7 +15,7 @@ from httpapi.formats.operations import Response
 from httpapi.formats.problem import problem
 from httpapi.formats.responses import ChangesValidatedResponse
 from httpapi.framework import scopes
-from httpapi.framework.job_requests import job_names, job_request, patched_request
+from httpapi.framework.job_requests import OWN_TEAM, job_names, job_request, patched_request
 from httpapi.framework.parsing import checked_reason, merge_idempotency_keys
 from httpapi.framework.respond import json_response
 from httpapi.framework.routing import Routes
@@ -80,7 +80,13 @@ class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     operation: Annotated[ChangeOperation, doc("The kind of request. `update_job` is a PUT to the job's ID.")]
     name: Annotated[str, doc("Name of the team, calendar, group or existing job.")] = ""
-    team: Annotated[str | None, doc("Team of the existing job. Defaults to the token's team, or `default`.")] = None
+    team: Annotated[
+        str | None,
+        doc(
+            "Team of the existing job. With `name`, it defaults to the token's team, or `default`. "
+            "With only `job_id`, fail with 412 if the job has another team."
+        ),
+    ] = None
     job_id: Annotated[
         str | None, doc("ID of the existing job. With `name`, fail with 412 unless the job of that name has this ID.")
     ] = None
@@ -260,6 +266,8 @@ async def _existing_jobs(api: Scheduler, group: Sequence[ChangeRequest]) -> list
 def _checked(existing: _Existing) -> _Existing:
     change, job = existing
     scopes.check_owner(job.team, "job", change.job_id or change.name)
+    if change.team not in (None, OWN_TEAM, job.team):
+        raise PreconditionFailed(f"The job {job.job_id} belongs to team {job.team}. Correct the team or omit it.")
     if change.job_id not in (None, job.job_id) or change.version not in (None, job.version):
         raise PreconditionFailed
     return existing

@@ -357,7 +357,8 @@ class ChangeRequest(TypedDict):
     name: NotRequired[str]
     """Name of the team, calendar, group or existing job."""
     team: NotRequired[str | None]
-    """Team of the existing job. Defaults to the token's team, or `default`."""
+    """Team of the existing job. With `name`, it defaults to the token's team, or `default`. With only `job_id`,
+    fail with 412 if the job has another team."""
     job_id: NotRequired[str | None]
     """ID of the existing job. With `name`, fail with 412 unless the job of that name has this ID."""
     version: NotRequired[int | None]

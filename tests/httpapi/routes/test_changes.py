@@ -104,6 +104,12 @@ async def test_another_teams_job_is_not_found_by_its_id(backend: Backend) -> Non
     assert states(backend) == {"blue": True, "red": False}
 
 
+async def test_a_team_is_a_condition_for_an_id(api: TestClient, backend: Backend) -> None:
+    job_ids = [await backend.create_job(name=team, team=team) for team in ("blue", "red")]
+    assert await statuses(api, *(one | {"team": "blue"} for one in by_id("delete", job_ids))) == [200, 412]
+    assert states(backend) == {"red": False}
+
+
 @pytest.mark.plants_bug
 async def test_a_job_that_fails_its_command_does_not_fail_the_others(
     api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch
