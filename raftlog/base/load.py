@@ -38,7 +38,7 @@ class ApplyLag:
 
     def __init__(self) -> None:
         self._marks: deque[tuple[int, float]] = deque()
-        """Commit indexes, each with the monotonic time at which the leader announced it."""
+        """Commit indexes, each with the monotonic time at which this node learned of it."""
 
     def on_commit_index(self, index: int, now_s: float) -> None:
         marks = self._marks

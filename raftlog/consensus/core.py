@@ -46,7 +46,7 @@ class Core(ConfChanges):
         self._take_envelopes = dependencies.take_envelopes
         self._responses = ResponseBuffer()
         self._hints = Hints()
-        self._apply_lag = ApplyLag()
+        self.apply_lag = ApplyLag()
         self._request_seq = 0
         self._active_index, self._idle_at = 0, inf
         self.last_applied = applied_index
@@ -89,9 +89,14 @@ class Core(ConfChanges):
     def has_followers(self) -> bool:
         return self.is_leader() and bool(self.connected)
 
+    def lag_behind_leader_s(self, applied_index: int) -> float:
+        """Return the apply lag, or 0 on the leader, whose own backlog already shows in the time that results take."""
+        lag_s = self.apply_lag.seconds(applied_index, self._clock())
+        return 0.0 if self.is_leader() else lag_s
+
     def _announced_index(self) -> int:
         """Return the commit index for the followers. They wait for each entry's hint, but not for a slow leader."""
-        is_slow = self._apply_lag.seconds(self.last_applied, self._clock()) >= self._config.hint_wait_s
+        is_slow = self.apply_lag.seconds(self.last_applied, self._clock()) >= self._config.hint_wait_s
         return self.commit_index if is_slow else self.last_applied
 
     # Read index.
@@ -399,7 +404,7 @@ class Core(ConfChanges):
         if self.last_applied == self.commit_index:
             self._hints.take_all()  # A snapshot has covered their entries.
             return
-        self._apply_lag.on_commit_index(self.commit_index, self._clock())
+        self.apply_lag.on_commit_index(self.commit_index, self._clock())
         slice_s = min(max(self._config.apply_slice_s, self.last_commit_s), self._config.apply_slice_max_s)
         slice_end = self._clock() + slice_s
         while self.last_applied < self.commit_index:

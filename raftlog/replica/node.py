@@ -35,7 +35,6 @@ from raftlog.base.errors import (
     MessageRejected,
 )
 from raftlog.base.interface import Applied, Applier, LogStatus, Proposal
-from raftlog.base.load import ApplyLag
 from raftlog.base.members import Members
 from raftlog.base.messages import (
     AppendEntries,
@@ -173,7 +172,6 @@ class RaftNode:
         self._connections = ConnectionNumbers()
         self._deferred = DeferredMessages(4 * config.in_flight_bytes_max)
         self._latency = DiskLatency(identity.node, self._outbox, clock, cpu_wait)
-        self._apply_lag = ApplyLag()
         self.leases = Leases(
             node=identity.node, applier=applier, outbox=self._outbox, connected=self._connections.peers, clock=clock
         )
@@ -292,7 +290,7 @@ class RaftNode:
             self._call_guard.has_input = had_input or not self._is_passive(peer, message)
             guards.check_message(message, self._config)
             if type(message) is AppendEntries and peer == self._core.leader:
-                self._apply_lag.on_commit_index(message.leader_commit, self._clock())
+                self._core.apply_lag.on_commit_index(message.leader_commit, self._clock())
             if self._commit_started_at is None:
                 self._handle_deferred()
             elif self._needs_disk(message):
@@ -719,7 +717,7 @@ class RaftNode:
             quorum=self._core.has_quorum(),
             disconnected=self._core.disconnected_members(),
             unresponsive=self._core.unresponsive_members(),
-            apply_lag_s=self._apply_lag.seconds(status.applied_index, self._clock()),
+            apply_lag_s=self._core.lag_behind_leader_s(status.applied_index),
             commit_seconds=max(self._core.last_commit_s, self._latency.waited_s),
             slow_disks=self._latency.slow_disks,
         )
@@ -743,7 +741,7 @@ class RaftNode:
             finds_no_data=self._founding.finds_no_data(),
             is_receiving_snapshot=self._core.is_receiving_snapshot(),
             proposals_pending=len(self._proposals),
-            apply_lag_s=self._apply_lag.seconds(self._core.last_applied, self._clock()),
+            apply_lag_s=self._core.lag_behind_leader_s(self._core.last_applied),
             commit_seconds=self._core.last_commit_s,
             slow_disks=self._latency.slow_disks,
             timeout_scale=self._config.timeout_scale,

@@ -85,4 +85,5 @@ def test_followers_do_not_wait_for_a_leader_with_a_slow_disk(make_bench):
         for peer, message in leader.step_during_commit().immediate:
             bench.inject("n1", peer, message)
     assert bench.step("n2").status.commit_index == leader._core.commit_index > leader._core.last_applied
+    assert leader.step_during_commit().status.apply_lag_s == 0
     leader.commit()
