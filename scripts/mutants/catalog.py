@@ -467,9 +467,9 @@ MUTANTS: dict[str, Mutant] = {
         "node.cron.schedule:Schedule.next", "tick_ms > self._ends_ms", "tick_ms >= self._ends_ms", FUZZ
     ),
     "max-runs-counts-skipped-ticks": Mutant(
-        "statemachine.runs.max_runs:refund",
-        "budget.budget_id != run.budget_id",
+        "statemachine.runs.max_runs:_budget_of",
         "budget.budget_id == run.budget_id",
+        "budget.budget_id != run.budget_id",
         FUZZ,
     ),
     "backoff-maximum-caps-only-the-base": Mutant(

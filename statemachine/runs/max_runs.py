@@ -90,20 +90,25 @@ def has_executed(before: Run | None, run: Run) -> bool:
 
 def refund(ctx: ApplyContext, run: Run) -> None:
     """Stop counting a run that never executed against `max_runs`, and restart the schedule if the limit stopped it."""
-    budget = _read(ctx, run.job_id)
-    if budget is None or budget.budget_id != run.budget_id:
+    if (budget := _budget_of(ctx, run)) is None:
         return
     job = ctx.job(run.job_id)
     assert job is not None and job.max_runs is not None, "a budget is deleted with its limit"
-    budget = budget._replace(used=budget.used - 1)
-    _write(ctx, job.job_id, budget)
-    cursor_ms = job.stopped_ms
-    if cursor_ms is None or budget.used >= _limit_at(job, cursor_ms):
+    cursor_ms = tick_after_refund(ctx, job, run)
+    _write(ctx, job.job_id, budget._replace(used=budget.used - 1))
+    if cursor_ms is None:
         return
     ctx.put_job(replace(job, first_due_ms=cursor_ms, stopped_ms=None))
     if job.paused_ms is None and job.quarantine is None:
         set_next_due(ctx, job, cursor_ms)
         notify_bucket_owner(ctx, job.job_id, cursor_ms)
+
+
+def tick_after_refund(ctx: ApplyContext, job: Job, run: Run) -> int | None:
+    """Return the tick at which the run's refund would restart a stopped schedule, or None if it would not."""
+    if job.stopped_ms is None or (budget := _budget_of(ctx, run)) is None:
+        return None
+    return job.stopped_ms if budget.used - 1 < _limit_at(job, job.stopped_ms) else None
 
 
 def start_budget(ctx: ApplyContext, job: Job, used: int) -> None:
@@ -121,6 +126,12 @@ def delete_budget(ctx: ApplyContext, job: Job) -> None:
     """Delete the job's budget when the job or its limit is removed."""
     if job.max_runs is not None:
         ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.run_counts)
+
+
+def _budget_of(ctx: ApplyContext, run: Run) -> _Budget | None:
+    """Return the job's budget if the run counts against it."""
+    budget = _read(ctx, run.job_id)
+    return budget if budget is not None and budget.budget_id == run.budget_id else None
 
 
 def _read(ctx: ApplyContext, job_id: str) -> _Budget | None:

@@ -73,7 +73,11 @@ def _missed(view: ReadView, job: Job, fired: list[Run], unfired_ms: int | None, 
         plan = make_plan(view, job)
     except InvalidSchedule:
         return None
-    counts = {TickSpan(due_ms, due_ms): 1 for due_ms in _skipped_runs(job, fired, unfired_ms, resume)}
+    stopped_ms = job.stopped_ms if view.cluster_version() >= 8 else None
+    next_ms = unfired_ms or stopped_ms
+    counts = {TickSpan(due_ms, due_ms): 1 for due_ms in _skipped_runs(job, fired, next_ms, resume)}
+    if counts:  # A skipped run restarts a schedule that `max_runs` has stopped.
+        unfired_ms = next_ms
     if unfired_ms is not None:
         counts |= {TickSpan(one.from_ms, one.until_ms): one.count for one in _skips(view, plan, unfired_ms, resume)}
     spans: list[TickSpan] = []

@@ -16,6 +16,7 @@ from statemachine.model.misfire_policy import MISSED, misfire_window_ms, reason_
 from statemachine.model.records import Job, Run, RunState, SkipReason
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import move_times
+from statemachine.runs.max_runs import tick_after_refund
 from statemachine.runs.ticks.rows import runs_after
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.interruptions import read_cluster_pauses, read_outages
@@ -103,8 +104,19 @@ def _stays_behind(ctx: ApplyContext, job: Job, later: Run) -> bool:
 def _is_next_tick_missed(ctx: ApplyContext, job: Job, run: Run) -> bool:
     later = next(_later_ticks(ctx, run), None)
     if later is None:
-        return is_unfired_tick_missed(job, run, next_tick(ctx.transaction, ctx.tables, job), ctx.now_ms)
+        return is_unfired_tick_missed(job, run, _unfired_tick(ctx, job, run), ctx.now_ms)
     return later.state is RunState.SKIPPED or was_fired_late(ctx, job, later) or is_missed(ctx, job, later)
+
+
+def _unfired_tick(ctx: ApplyContext, job: Job, run: Run) -> int | None:
+    """Return the tick with which the ticker goes on if the run is skipped.
+
+    A schedule that `max_runs` has stopped goes on too. Otherwise the refund of any other run would change the answer.
+    """
+    unfired_ms = next_tick(ctx.transaction, ctx.tables, job)
+    if ctx.version < 8 or unfired_ms is not None or job.paused_ms is not None:
+        return unfired_ms
+    return tick_after_refund(ctx, job, run)
 
 
 def is_unfired_tick_missed(job: Job, run: Run, unfired_ms: int | None, now_ms: int) -> bool:

@@ -311,3 +311,9 @@ def test_an_archived_backfill_run_still_counts(tmp_path: Path) -> None:
         assert cluster.advice(job, f"?at={at(30)}") == ([], run_ids[1])
         assert cluster.advice(job, f"?at={at(40)}") == ([backfill(40, 40)], None)
         assert cluster.send("GET", f"verification?from={rfc3339(EPOCH_MS)}")["backfilled"] == {"misfire": 2}
+
+
+@pytest.mark.parametrize("paused_at", [4, 19], ids=["unfired", "fired ahead"])
+def test_a_resume_reports_the_same_ticks_if_the_first_has_used_up_max_runs(cluster, paused_at):
+    cluster.create("a", **THRICE, misfire_policy="run_once", max_runs=1)
+    assert commands_in(cluster.pause(paused_at, 50)) == {"a": [backfill(20, 30)]}

@@ -9,7 +9,7 @@ from statemachine.model.misfire_policy import NOT_LATEST, TOO_OLD
 from statemachine.model.records import AttemptOutcome, Calendar, RunState
 from statemachine.protocol import commands as c
 from statemachine.runs.ticks.misfires import INTERRUPTED
-from tests.support.statemachine.driver import NOW_MS, Driver
+from tests.support.statemachine.driver import NOW_MS, Driver, set_version
 from tests.support.statemachine.runs import SECOND
 from tests.support.statemachine.tasks import task
 from tests.support.statemachine.ticking import GRACE_S, Cluster, ms, one_by_one
@@ -65,6 +65,56 @@ def test_run_once_does_not_run_a_tick_before_a_missed_one_that_is_unfired(
     cluster.fire()
     interrupt(cluster, 20)
     assert (cluster.drain(), cluster.skipped()) == ([], {1: NOT_LATEST})
+
+
+@pytest.mark.each_value_once
+@interruptions
+@pytest.mark.parametrize("fields", JOBS, ids=",".join)
+@pytest.mark.parametrize(("stopped_s", "started"), [(20 + GRACE_S, 10), (20 + GRACE_S + 1, 20)])
+def test_run_once_looks_past_a_tick_that_has_used_up_max_runs(driver, interrupt, fields, stopped_s, started):
+    cluster = Cluster(driver, every_s=10, misfire_policy="run_once", max_runs=1, **fields)
+    cluster.task_slots = 9
+    cluster.fire()
+    interrupt(cluster, stopped_s)
+    cluster.release()
+    cluster.held()
+    if cluster.skipped():
+        cluster.fire()
+    assert cluster.drain() == [[started]]
+
+
+def test_run_once_does_not_look_past_max_runs_at_version_7(driver):
+    set_version(driver.machine, 7)
+    cluster = Cluster(driver, misfire_policy="run_once", max_runs=1)
+    cluster.fire()
+    cluster.stop_for(20)
+    assert cluster.drain() == [[1]]
+
+
+@pytest.mark.parametrize(("max_runs", "started"), [(1, [[40]]), (2, [])])
+def test_run_once_keeps_a_tick_whose_refund_would_not_restart_the_schedule(driver, max_runs, started):
+    cluster = Cluster(driver, misfire_policy="run_once", max_runs=2, every_s=20)
+    cluster.fire(2)
+    cluster.wait(20, fires=False)
+    assert cluster.drain() == [[20]]
+    cluster.expire()
+    cluster.stop_for(35)
+    cluster.edit(max_runs=max_runs, stopped_ms=ms(60))
+    cluster.wait(10, fires=False)
+    cluster.open()
+    assert cluster.drain() == started
+
+
+@pytest.mark.parametrize("max_runs", [None, 2])
+def test_an_overdue_run_does_not_give_way_to_a_tick_that_its_refund_would_skip(driver, max_runs):
+    cluster = Cluster(driver, every_s=5, misfire_policy="run_once", max_runs=max_runs)
+    cluster.expire()
+    cluster.fire(2)
+    cluster.wait(6, fires=False)
+    cluster.stop_for(20)
+    cluster.release()
+    cluster.open()
+    assert (cluster.drain(), cluster.skipped()) == ([[5]], {10: NOT_LATEST})
 
 
 @interruptions
