@@ -7,13 +7,14 @@ import pytest
 
 from node.base.context import NodeContext
 from node.base.right_of_way import RightOfWay
+from node.leader.coordinator import ACTION_RETRY_S
 from node.leader.loop import LeaderLoop
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Role
 from statemachine.model import cluster_version
 from statemachine.model.records import Job
 from statemachine.model.targets import NoopTarget
-from statemachine.protocol.codec import encode_command
+from statemachine.protocol.codec import decode_command, encode_command
 from statemachine.protocol.commands import REAP_SLICE_MAX, DeleteJob, ExpireSession, PutJob, RenewSession, RunNow
 from tests.support.node.fixtures import CONFIG, LiveNode
 from tests.support.node.leader import loop_of, open_session, run_step
@@ -62,6 +63,31 @@ async def test_all_claims_of_an_ended_session_are_requeued_in_one_step(idle: Liv
     with idle.read_view() as view:
         assert view.ended_sessions() == []
         assert view.queue_depth()[5] == count
+
+
+async def test_expiry_that_makes_progress_is_not_proposed_beside_itself(idle, monkeypatch):
+    for module in ("leases", "sessions"):
+        monkeypatch.setattr(f"statemachine.cluster.{module}.REAP_SLICE_MAX", 1)
+    runs = [RunNow(now_ms=1000, job_id="A", nonce=nonce) for nonce in "vwxyz"]
+    job = driver.put_job("A", now_ms=1000, first_due_ms=None)
+    idle.log.apply([open_session("n2"), *map(encode_command, (job, *runs))])
+    idle.log.apply([open_session("n2", incarnation=2, slots=0)])
+    loop, propose = loop_of(idle), idle.log.propose
+    expiries = []
+
+    async def propose_slowly(command, **options):
+        decoded = decode_command(command)
+        if isinstance(decoded, ExpireSession) and decoded.incarnation == 1:
+            expiries.append(command)
+            if len(expiries) == 2:
+                for _ in range(2 * round(ACTION_RETRY_S / 0.25)):
+                    idle.clock.ahead_s += 0.25
+                    loop.step()
+        return await propose(command, **options)
+
+    monkeypatch.setattr(idle.log, "propose", propose_slowly)
+    await run_step(loop)
+    assert len(expiries) > 2 and len(set(expiries)) == 1
 
 
 async def test_leader_drives_every_walk_to_its_end(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
