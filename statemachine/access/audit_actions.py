@@ -112,5 +112,5 @@ def action_in(entry: AuditEntry) -> str:
 
 
 def verb_in(entry: AuditEntry) -> str:
-    """Return the name of an entry's command, which filters and scripts from before 0.7.0 expect."""
+    """Return the name of an entry's command, which is the API's `verb`. `put_job` covers a create and an update."""
     return _VERBS.get(entry.verb, entry.verb)
