@@ -200,6 +200,7 @@ class Applied(NamedTuple):
     replies: Sequence[bytes]
     events: Sequence[Event] = ()
     hint: bytes = b""
+    used_hint: bool = False
 
 
 class Machine:
@@ -277,7 +278,7 @@ class Machine:
         scrub_if_due(state)
         if hint and (stored := store_hint(self._environment, state, hint)):
             state.save()
-            return Applied(stored.replies, stored.events)
+            return Applied(stored.replies, stored.events, used_hint=True)
         state.written = defaultdict(set) if makes_hint else None
         applied = self._execute_entry(state, index, proposal)
         if state.written is not None:

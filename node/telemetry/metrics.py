@@ -389,6 +389,7 @@ def _raft(status: LogStatus) -> Iterable[Metric]:
         ("horae_disk_low", "1 if this node's disk is nearly full.", int(status.node in status.low_disks)),
     )
     for name, text, value in (
+        ("horae_raft_hints_used", "Entries stored from the leader's rows instead of executed.", status.hints_used),
         ("horae_raft_snapshots_sent", "Snapshots from this node that other nodes installed.", status.snapshots_sent),
         ("horae_raft_snapshots_received", "Snapshots installed on this node.", status.snapshots_received),
     ):

@@ -87,6 +87,8 @@ class Applied:
     events: Sequence[Event] = field(default=())
     hint: bytes = b""
     """Data with which the applier of another node gets the same result for less work. It may be empty."""
+    used_hint: bool = False
+    """True if the result is that of the leader's hint, so that the entry was not executed."""
 
 
 class Lease(NamedTuple):
@@ -243,6 +245,8 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """Index of the oldest entry that has not been compacted."""
     log_bytes: int = 0
     """Size of the log on this node's disk."""
+    hints_used: int = 0
+    """Entries that this node has stored from the leader's hints since it started, instead of executing them."""
     snapshots_sent: int = 0
     """Snapshots that other nodes have installed from this node since it started."""
     snapshots_received: int = 0

@@ -69,6 +69,7 @@ from raftlog.storage.entry_codec import Entry
 from raftlog.storage.envelope import proposal_in
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import INCARNATIONS_SKIPPED, MetaStore
+from raftlog.transport.log_throttle import ThrottledLog
 
 logger = logging.getLogger(__name__)
 
@@ -172,6 +173,8 @@ class RaftNode:
         self._connections = ConnectionNumbers()
         self._deferred = DeferredMessages(4 * config.in_flight_bytes_max)
         self._latency = DiskLatency(identity.node, self._outbox, clock, cpu_wait)
+        self._hints_used = 0
+        self._hint_warnings = ThrottledLog(logger, clock)
         self.leases = Leases(
             node=identity.node, applier=applier, outbox=self._outbox, connected=self._connections.peers, clock=clock
         )
@@ -638,6 +641,13 @@ class RaftNode:
         makes_hint = self._core.has_followers()
         with self._step_suspended() as transaction, self._applying:
             applied = self._applier.apply(transaction, index=index, proposal=proposal, hint=hint, makes_hint=makes_hint)
+        if applied.used_hint:
+            self._hints_used += 1
+        elif hint:
+            self._hint_warnings.warning(
+                f"rejected the leader's hint for entry {index}: the two nodes differ in state or release;"
+                " check `horae cluster alarm list`"
+            )
         self._events.extend(grouped(index, applied.events))
         if proposal is not None:
             self._settle(proposal, applied)
@@ -747,6 +757,7 @@ class RaftNode:
             timeout_scale=self._config.timeout_scale,
             first_index=self._journal.first_index,
             log_bytes=self._core.log_bytes(),
+            hints_used=self._hints_used,
             snapshots_sent=self._core.snapshots_out.installed,
             snapshots_received=self._core.snapshots_received,
             joined=not self._needs_incarnation,

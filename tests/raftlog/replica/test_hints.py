@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from raftlog.base.config import RaftConfig
+from raftlog.transport.log_throttle import LINES_BURST_MAX
 from tests.support.raftlog.applier import ChainApplier
 from tests.support.raftlog.bench import Bench
 
@@ -19,6 +20,7 @@ class Hinting(ChainApplier):
     def __init__(self, disk):
         super().__init__(disk)
         self.hints = []
+        self.uses_hints = True
 
     def apply(self, transaction, *, index, proposal, hint=b"", makes_hint=False):
         applied = super().apply(transaction, index=index, proposal=proposal)
@@ -26,7 +28,9 @@ class Hinting(ChainApplier):
             return applied
         self.hints.append(hint)
         self.bench.now += 0.02 * makes_hint
-        return replace(applied, hint=b"%10d" % proposal.seq if makes_hint else b"")
+        return replace(
+            applied, hint=b"%10d" % proposal.seq if makes_hint else b"", used_hint=self.uses_hints and bool(hint)
+        )
 
 
 @pytest.fixture
@@ -56,6 +60,14 @@ def test_followers_do_not_apply_ahead_of_the_leaders_hints(make_bench):
     bench = make_bench()
     bench.settle()
     assert bench.appliers["n2"].hints == bench.appliers["n3"].hints == [b"%10d" % seq for seq in range(1, ENTRIES + 1)]
+
+
+def test_a_follower_counts_the_hints_that_it_uses_and_warns_of_a_few_others(make_bench, caplog):
+    bench = make_bench()
+    bench.appliers["n3"].uses_hints = False
+    bench.settle()
+    assert [bench.nodes[name].status.hints_used for name in ("n1", "n2", "n3")] == [0, ENTRIES, 0]
+    assert caplog.text.count("rejected the leader's hint") == LINES_BURST_MAX < ENTRIES
 
 
 @pytest.mark.parametrize("limit", ["hint_bytes_max", "hints_kept_bytes_max"])

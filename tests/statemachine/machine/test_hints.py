@@ -59,6 +59,7 @@ def test_hints_give_the_same_rows_and_results_for_every_command(monkeypatch, exe
                 followed = apply(follower, entry.commands, entry.node, hint=led.hint)
                 assert (followed.replies, followed.events) == (entry.replies, list(led.events))
                 assert (executed[-1] is follower.machine) == (leader.index % hints.EXECUTED_EVERY == 0)
+                assert followed.used_hint == bool(led.hint)
             assert rows_of(follower) == rows_of(leader)
 
 
