@@ -98,12 +98,12 @@ def _waiting_call(evidence: Evidence) -> Run | None:
 
 
 def _paced_finding(evidence: Evidence, run: Run, message: str) -> Finding:
-    pace = f"A node sends calls only as fast as {_destination(evidence.job)} answers them."
+    pace = f"A node sends calls only as fast as {_destination(evidence.job)} answers them and its slots allow."
     return Finding(
         code="waiting",
         severity="warning",
         message=f"{message} {pace}",
-        remedy="Check the capacity of that service. If it is idle, check the health and load of the nodes.",
+        remedy="Check the capacity of that service. If it has room, raise `--slots`, or check the load of the nodes.",
         commands=["horae doctor"],
         run_id=run.run_id,
     )

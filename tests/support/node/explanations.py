@@ -32,8 +32,10 @@ class SlowTarget:
 
 
 class ExplainedCluster(MemoryCluster):
-    def __init__(self, root: Path, size: int) -> None:
-        super().__init__(root, lambda _: {"http": SlowTarget(), "noop": NoopExecutor()}, epoch_ms=EPOCH_MS, size=size)
+    def __init__(self, root: Path, size: int, **settings: Any) -> None:
+        super().__init__(
+            root, lambda _: {"http": SlowTarget(), "noop": NoopExecutor()}, epoch_ms=EPOCH_MS, size=size, **settings
+        )
 
     def ask[T](self, act: Callable[[Scheduler], Awaitable[T]], caller: Caller = ALICE) -> T:
         """Call a node's service on behalf of `caller`. Errors are raised."""
