@@ -83,6 +83,8 @@ class Driver:
         return bool(events)
 
     def _deliver(self, ready: Ready) -> None:
+        if ready.resets_connections:
+            self._peers.reset("this node has given up its leadership")
         ready = self._disk_monitor.completed(ready)
         peers = self._peers
         status = replace(ready.status, peer_errors=peers.errors(), links=peers.qualities, dns_error=peers.dns_error)

@@ -144,6 +144,8 @@ class Elections(SyncObjAdapter):
         self._pre_votes = PreVotes(majority=self._majority, round_s=config.election_max_s)
         self._transfer_failed_at = -inf
         self._leader_transfer = LeaderTransfer()
+        self.wants_reset = False
+        """True if the node must ask its driver to reset the connections (`Ready.resets_connections`)."""
         self._forced_campaign = False
         self._is_transfer = False
         """True if the current campaign is part of a leadership transfer."""
@@ -404,6 +406,7 @@ class Elections(SyncObjAdapter):
         before, self._transfer_failed_at = self._transfer_failed_at, self._clock()
         if self._transfer_failed_at - before < 3 * self._config.election_min_s:
             self._step_down()
+            self.wants_reset = True  # The followers would hold no election while its queued appends keep arriving.
 
     def _has_all_entries(self, peer: str) -> bool:
         return self.match_index[peer] == self._journal.last_index

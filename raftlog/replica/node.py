@@ -706,6 +706,7 @@ class RaftNode:
             _log_election_events(previous, self._status)
         results, self._results = self._results, []
         events, self._events = self._events, []
+        resets_connections, self._core.wants_reset = self._core.wants_reset, False
         return Ready(
             immediate=immediate,
             held=held,
@@ -714,6 +715,7 @@ class RaftNode:
             events=events,
             status=self._status,
             status_changed=status_changed,
+            resets_connections=resets_connections,
         )
 
     def _with_live_fields(self, status: LogStatus) -> LogStatus:

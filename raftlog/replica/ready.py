@@ -30,6 +30,8 @@ class Ready(Struct, frozen=True, kw_only=True):
     status: LogStatus
     status_changed: bool
     """True if the role, leader, term, quorum, members or snapshots_received changed in this step."""
+    resets_connections: bool = False
+    """True if the driver must close every peer connection and discard what it has yet to send."""
 
 
 def grouped(applied_index: int, events: Sequence[Event]) -> list[AppliedEvents]:

@@ -122,6 +122,9 @@ class Connection:
     def close(self, reason: str, *, rejected: bool = False) -> None:
         self._socket.close(reason, rejected=rejected)
 
+    def reset(self, reason: str) -> None:
+        self._socket.reset(reason)
+
     def bytes_received(self) -> None:
         self._heard_s = self._clock()
 

@@ -3,6 +3,7 @@
 import os
 import selectors
 import socket
+import struct
 from collections import deque
 from collections.abc import Callable
 from itertools import islice
@@ -109,6 +110,11 @@ class FramedSocket:
         self._sock.close()
         self._outgoing.clear()
         self._owner.socket_closed(reason, rejected=rejected)
+
+    def reset(self, reason: str) -> None:
+        """Close an open socket, and discard the data in the kernel's buffer, which `close` would still deliver."""
+        self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", True, 0))
+        self.close(reason)
 
     def _connected(self, on_connected: Callable[[], None]) -> None:
         error = self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)

@@ -194,6 +194,12 @@ class Peers:
             self._close_all("this node's disk is full")
         self._isolated = isolated
 
+    def reset(self, reason: str) -> None:
+        """Close every established connection and discard its unsent data. The peers connect again as usual."""
+        for link in [*self._links.values()]:
+            if connection := link.live:
+                connection.reset(reason)
+
     def close(self) -> None:
         self._stopping = True
         self._close_all("this node is shutting down")

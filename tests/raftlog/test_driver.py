@@ -94,6 +94,9 @@ class Script:
     def set_cluster_id(self, cluster_id: str) -> None:
         pass
 
+    def reset(self, reason):
+        self.call("reset")
+
     def set_isolated(self, isolated: bool) -> None:
         self.call(f"isolated: {isolated}")
 
@@ -193,3 +196,9 @@ def test_failed_commit_acknowledges_nothing(script: Script) -> None:
     with pytest.raises(RuntimeError):
         script.driver.run()
     assert script.calls[-1] == "commit"
+
+
+def test_connections_are_reset_when_the_node_asks_for_it(script):
+    script.out["resets_connections"] = True
+    script.driver.run()
+    assert script.calls.count("reset") == 1

@@ -133,6 +133,13 @@ class Network:
                 connection.numbers[name] = None
                 self._break(connection)
 
+    def reset_all_of(self, name: str) -> None:
+        """Reset the connections of a node that discards its unsent messages."""
+        for connection in self.connections.values():
+            if name in connection.ends:
+                self._break(connection)
+                connection.drops_in_flight = True
+
     def _dial(self, one: str, other: str) -> None:
         pair = (min(one, other), max(one, other))
         former = self.connections.get(pair)

@@ -123,6 +123,8 @@ class RaftProcess:
         self._loop.unix_listeners[self._address] = self._accept
 
     def _deliver(self, ready: Ready) -> None:
+        if ready.resets_connections:
+            self._network.reset_all_of(self.name)
         status = replace(ready.status, links=self._network.qualities(self.name))
         self._service.deliver(replace(ready, status=status))
 

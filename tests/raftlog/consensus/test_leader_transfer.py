@@ -144,10 +144,18 @@ def test_leader_steps_down_if_an_immediate_retry_fails_too(
 ) -> None:
     monkeypatch.setattr("raftlog.consensus.core.Core._has_all_entries", lambda self, peer: False)
     bench.elect("n1")
+    step, readies = bench.nodes["n1"].step, []
+
+    def step_and_note():
+        readies.append(step())
+        return readies[-1]
+
+    monkeypatch.setattr(bench.nodes["n1"], "step", step_and_note)
     for _ in range(2):
         bench.nodes["n1"].transfer()
         bench.run(bench.config.election_min_s + pause_s)
     assert (bench.nodes["n1"].status.leader == "n1") == leads
+    assert sum(ready.resets_connections for ready in readies) == (0 if leads else 1)
 
 
 def test_next_deadline_includes_the_transfer_timeout(bench: Bench) -> None:

@@ -1,6 +1,8 @@
 """Peer connections over loopback sockets, with a fake clock."""
 
+import errno
 import itertools
+import os
 import select
 import selectors
 import socket
@@ -366,3 +368,13 @@ def test_address_in_use_raises_immediately(net: Net) -> None:
         net.start("n3", {}, port=two.port)
     del net.peers["n2"]
     two.close()
+
+
+@pytest.mark.parametrize(("node", "peer"), [("n1", "n2"), ("n2", "n1")], ids=["dialer", "acceptor"])
+def test_reset_aborts_the_connection_and_the_peers_connect_again(net, node, peer):
+    net.pair()
+    net.run_until(lambda: bool(net.peers["n1"].connected() and net.peers["n2"].connected()))
+    net.peers[node].reset("a test")
+    net.run_until(lambda: not net.peers[peer].connected())
+    assert os.strerror(errno.ECONNRESET) in net.peers[peer].errors()[node]
+    net.run_until(lambda: bool(net.peers["n1"].connected() and net.peers["n2"].connected()), move_clock=True)
