@@ -28,7 +28,9 @@ MAIN: dict[str, Benchmark] = {
 """The benchmarks that take at most three minutes each."""
 BENCHMARKS: dict[str, Benchmark] = {
     **MAIN,
+    "mission-one-node": Mission(members=1),
     "mission": Mission(),
+    "mission-stop": Mission(per_minute=34_722, stop_minutes=5),
     "ceiling": Sustained(rate=10_000, seconds=300, members=1),
     "overload": Overload(),
     "large-table": LargeTable(),

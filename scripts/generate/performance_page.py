@@ -26,11 +26,15 @@ FILES = (
     "CPU seconds of the CLI and the node: apply {apply new (CPU s)}, again {apply unchanged (CPU s)}, "
     "pause {pause (CPU s)}, resume {resume (CPU s)}. Validating twice as many JSON lines: {validate (CPU s)}"
 )
-WORKLOADS = {
-    "mission": "p99 {start delay p99, median minute (s)} s in the median minute, and "
+MISSION = (
+    "p99 {start delay p99, median minute (s)} s in the median minute, and "
     "{start delay p99, worst minute (s)} s in the worst. "
     "`horae status` takes up to {slowest status (s)} s. "
-    "A member writes {disk writes per run and member (KB)} KB per run",
+    "A run takes {CPU per run (µs)} µs of CPU time, and each member writes {disk writes per run and member (KB)} KB"
+)
+WORKLOADS = {
+    "mission-one-node": MISSION,
+    "mission": MISSION,
     "realistic-teams": P99,
     "sustained": P99,
     "ceiling": f"{{callbacks per s}} per second, {P99}",
@@ -52,8 +56,11 @@ COMPARISONS = {
     "per second",
 }
 OVERLOAD = {
+    "mission-stop": "The backlog drains at {calls per s while the backlog drains} calls per second. "
+    "Punctual runs would use all cores at {calls per s that would use all cores when punctual}. "
+    "Another team's p99 meanwhile is {another team's start delay p99 (s)} s",
     "overload": "{runs per s} runs per second; {ticks skipped} ticks are recorded as skipped. Another team's p99 is "
-    "{other team: start delay p99 (s)} s. The backlog is gone {recovery (s)} s after the load ends"
+    "{other team: start delay p99 (s)} s. The backlog is gone {recovery (s)} s after the load ends",
 }
 RESOURCES = {
     "sustained": "A run takes {CPU per run, leader: Raft (µs)} µs of CPU time in the leader's Raft process, and "
