@@ -28,18 +28,19 @@ def parameters(benchmark: Any) -> dict[str, bool | int | float | str]:
 
 
 def configure(benchmarks: Mapping[str, Any], settings: Mapping[str, str]) -> dict[str, Benchmark]:
-    """Apply each setting to the benchmarks that have it. Raises ValueError if it is unknown or malformed."""
-    configured = dict(benchmarks)
+    """Apply each setting to the benchmarks that have it. Raises ValueError if it is unknown or malformed.
+
+    A benchmark gets all its settings at once, because it may check one against another.
+    """
+    changes: dict[str, dict[str, Any]] = {name: {} for name in benchmarks}
     for key, text in settings.items():
         owners = [name for name, benchmark in benchmarks.items() if key in parameters(benchmark)]
         if not owners:
             known = sorted({known for benchmark in benchmarks.values() for known in parameters(benchmark)})
             raise ValueError(f"the selected benchmarks have no parameter {key!r}; use {', '.join(known)}")
         for name in owners:
-            configured[name] = dataclasses.replace(
-                configured[name], **{key: _convert(key, text, parameters(benchmarks[name])[key])}
-            )
-    return configured
+            changes[name][key] = _convert(key, text, parameters(benchmarks[name])[key])
+    return {name: dataclasses.replace(benchmark, **changes[name]) for name, benchmark in benchmarks.items()}
 
 
 def _convert(key: str, text: str, default: bool | float | str) -> Any:

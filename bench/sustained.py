@@ -34,6 +34,10 @@ class Sustained:
     """The jobs' interval. Above 1, jitter spreads their runs over it, and only the timed jobs have a start delay."""
     members: int = 3
 
+    def __post_init__(self) -> None:
+        if self.seconds % self.every_s:
+            raise ValueError("seconds must be a multiple of every_s, or the last interval would raise the rate")
+
     @property
     def description(self) -> str:
         spread = ", spread by jitter" if self.every_s > 1 else ""

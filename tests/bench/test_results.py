@@ -11,6 +11,7 @@ from bench.harness.errors import BenchFailed
 from bench.report import NOT_MEASURED, format_value
 from bench.results import Result, load_results, save_result
 from bench.run import configure
+from bench.sustained import Sustained
 
 
 def result(*values: float, commit: str = "abc", error: str | None = None) -> Result:
@@ -46,6 +47,13 @@ def test_another_file_is_not_overwritten(tmp_path: Path) -> None:
 def test_setting_applies_to_the_benchmarks_that_have_it() -> None:
     configured = configure({"burst": Burst(), "failover": Failover()}, {"jobs": "5", "cron": "false"})
     assert configured == {"burst": Burst(jobs=5, cron=False), "failover": Failover()}
+
+
+def test_settings_are_checked_together() -> None:
+    benchmarks = {"sustained": Sustained()}
+    assert configure(benchmarks, {"seconds": "8", "every_s": "2"}) == {"sustained": Sustained(seconds=8, every_s=2)}
+    with pytest.raises(ValueError, match="multiple of every_s"):
+        configure(benchmarks, {"seconds": "8"})
 
 
 @pytest.mark.parametrize(("key", "text"), [("writes", "5"), ("jobs", "many"), ("jobs", "0")])
