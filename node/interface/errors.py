@@ -110,7 +110,7 @@ class UpgradeRequired(Conflict):
 
 
 class PreconditionFailed(HoraeError):
-    """The resource has changed since the version in If-Match. Read it again and retry."""
+    """The resource has changed since the version that the request names. Read it again and retry."""
 
     status = 412
 
