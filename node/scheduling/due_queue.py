@@ -33,6 +33,8 @@ LATE_AFTER_MS = 5_000
 """Age from which a tick is late. It is longer than a failover."""
 SORT_EVERY_MS = 1_000
 """Further age that a tick may reach before the punctual ones are sorted again."""
+SORTED_MAX = 2_048
+"""Ticks that one step sorts. A whole burst would stall the node for long enough to risk its lease."""
 LATE_EVERY = 8
 """While punctual ticks wait, one in this many is a late one, so that overload cannot hold those back for ever."""
 PROMOTED_MAX = 256
@@ -198,12 +200,11 @@ class UrgentTicks:
         self._punctual.has_overflowed = self._late.has_overflowed = False
 
     def advance(self, now_ms: int) -> None:
-        """Move the ticks that have become late while they waited. Call this before each step."""
+        """Move some of the ticks that have become late while they waited. Call this before each step."""
         self._late_before_ms = now_ms - LATE_AFTER_MS
         if self._punctual.has_row_before(self._late_before_ms - SORT_EVERY_MS):
-            mixed, self._punctual = self._punctual, DueQueue[DueTick]()
-            self._punctual.has_overflowed = mixed.has_overflowed
-            for tick in sorted(mixed.queued):
+            next_ticks = [self._punctual.pop() for _ in range(min(len(self._punctual), SORTED_MAX))]
+            for tick in next_ticks:
                 self.add(tick)
 
     def add(self, tick: DueTick) -> None:

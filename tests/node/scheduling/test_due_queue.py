@@ -6,7 +6,7 @@ from math import inf
 
 import pytest
 
-from node.scheduling.due_queue import FEW_TICKS_MAX, TURN_COST, DueQueue, TickQueue
+from node.scheduling.due_queue import FEW_TICKS_MAX, TURN_COST, DueQueue, TickQueue, UrgentTicks
 from statemachine.queries.due_index import DueTick
 
 
@@ -117,3 +117,16 @@ def test_late_ticks_give_way_but_are_not_starved(queued_ms: int) -> None:
     queue.urgent.advance(100_000)
     is_late = [tick.due_ms == 10 for tick in drain(queue, 100_000)]
     assert (sum(is_late[:80]), is_late[80:]) == (10, [True] * 60)
+
+
+def test_a_burst_becomes_late_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.scheduling.due_queue.SORTED_MAX", 40)
+    queue = UrgentTicks()
+    for team, number in product("ab", range(50)):
+        queue.add(DueTick(10, 0, f"{number:02}{team}", 1, team, 0))
+    queue.hold_late(is_held=True)
+    has_punctual = []
+    for _ in range(3):
+        queue.advance(100_000)
+        has_punctual.append(queue.can_pop())
+    assert (has_punctual, len(queue)) == ([True, True, False], 100)
