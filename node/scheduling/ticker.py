@@ -69,8 +69,8 @@ BACKLOG_MS = 1_000
 LATE_SLOT_SHARE = 0.5
 """The share of the node's slots above which late ticks wait. The Fires in flight take most of the others."""
 SLOT_WAIT_MS, SLOT_WAIT_EVERY_MS = 4_000, 5_000
-"""The longest wait of late ticks for free slots, and the time from one wait to the next. One team's attempts can
-fill the slots for hours.
+"""The longest wait of late ticks for free slots while the log keeps up, and the time from one wait to the next. One
+team's attempts can fill the slots for hours.
 """
 ERROR_DELAY_MS = 60_000
 """Delay for a job whose schedule cannot be computed. It stays in the index and counts as overdue."""
@@ -362,6 +362,8 @@ class Ticker:
             return False
         if self._short_of_slots_ms is None:
             self._short_of_slots_ms = now_ms
+        if self.load.batches() == 1:  # The slots wait for results, which further Fires would delay.
+            return True
         return (now_ms - self._short_of_slots_ms) % SLOT_WAIT_EVERY_MS < SLOT_WAIT_MS
 
     def _scan(self, now_ms: int, horizon_ms: int, view: ReadView, owned: Mapping[int, int]) -> None:

@@ -134,11 +134,12 @@ def test_a_late_backlog_leaves_slots_for_other_teams(held_due: int, late_ms: int
     assert ("small", BEGIN_MS - late_ms) in items_of(step)
 
 
-def test_slots_that_stay_full_hold_a_backlog_for_a_limited_time() -> None:
+@pytest.mark.parametrize(("load", "fired"), [(Load(), 100), (Load(commit_s=5), 0)])
+def test_slots_that_stay_full_hold_a_backlog_only_while_the_log_lags(load: Load, fired: int) -> None:
     state, one = backlog_of(100, "0 * * * *", BEGIN_MS - 3_600_000), ticker()
-    state.held_due = 2048
+    state.held_due, one.load = 2048, load
     passed_ms = (0, SLOT_WAIT_MS - 1, SLOT_WAIT_MS)
-    assert [len(items_of(one.step(BEGIN_MS + ms, state, OWNED))) for ms in passed_ms] == [0, 0, 100]
+    assert [len(items_of(one.step(BEGIN_MS + ms, state, OWNED))) for ms in passed_ms] == [0, 0, fired]
 
 
 def test_a_backlog_is_not_read_again_while_it_is_fired() -> None:
