@@ -30,10 +30,10 @@ MISSION = (
     "p99 {start delay p99, median minute (s)} s in the median minute, and "
     "{start delay p99, worst minute (s)} s in the worst. "
     "`horae status` takes up to {slowest status (s)} s. "
-    "A run takes {CPU per run (µs)} µs of CPU time, and each member writes {disk writes per run and member (KB)} KB"
+    "A member writes {disk writes per run and member (KB)} KB per run"
 )
 WORKLOADS = {
-    "mission-one-node": MISSION,
+    "mission-one-node": MISSION + ", and uses {CPU per run (µs)} µs of CPU time",
     "mission": MISSION,
     "realistic-teams": P99,
     "sustained": P99,
